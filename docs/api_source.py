@@ -96,8 +96,9 @@ def find(listed: str) -> Definition:
     if module in public_modules():
         return Definition(listed, _parse_module(module), ast.get_docstring(_parse_module(module)), module)
     public_module, _, name = module.rpartition(".")
-    module = origins(public_module)[name]
-    if name not in top_level(module):
+    is_plugin = public_module not in public_modules()
+    module = public_module if is_plugin else origins(public_module)[name]
+    if is_plugin or name not in top_level(module):
         # That module only re-exports the name, so ask the object where it was defined.
         module = getattr(import_module(module), name).__module__
     return top_level(module)[name]

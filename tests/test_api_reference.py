@@ -20,6 +20,7 @@ from simharness.simulator.scenario.assertions import worst_outcome
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.support.public_names import origins, public_modules
 from simharness.sweep.task import Task
+from simharness.systems.swim import assertions
 from tests.documents import block
 from tests.processes.executable.support import what_is_missing
 
@@ -52,6 +53,7 @@ IN_A_SERVICE_TEST = [name for name in DOCSTRINGS if name.startswith("World.")]
 
 def test_the_page_lists_each_public_name_once() -> None:
     exported = [f"{module}.{name}" for module in public_modules() for name in origins(module)]
+    exported += [f"{assertions.__name__}.{name}" for name in assertions.__all__]
     assert sorted(f"simharness.{name}" for name in LISTED) == sorted(exported)
 
 

@@ -105,7 +105,7 @@ def test_evaluating_again_changes_nothing(tmp_path: Path) -> None:
 def test_no_host_kind_is_asked(tmp_path: Path) -> None:
     """A bundle of a kind that is not installed is judged all the same."""
     strange = (PeerDecl(id="a", kind="never-heard-of", initial_state="odd", kind_config={"x": [1]}),)
-    run = Run().event(1, "a", "tick", "never-heard-of")
+    run = Run().event(1, "a", "SwimIncarnationBumped", "never-heard-of", to=0)
     made = bundle(
         tmp_path / "out", scenario((SelfIncarnationBounded(peer="a", max_value=0),), strange), run.records, END
     )

@@ -255,7 +255,7 @@ def test_a_record_reaches_only_the_folds_that_asked() -> None:
     evaluator = StreamingEvaluator(scenario(assertions))
     touched = []
     for place, checker in enumerate(evaluator._evaluation._checkers):
-        checker.on_probe_out = lambda *_, place=place: touched.append(place)  # type: ignore[attr-defined]
+        checker.on_probe_to_peer = lambda *_, place=place: touched.append(place)  # type: ignore[attr-defined]
     evaluator._router._rebuild_routes()
     for record in Run().acked(1, "a", "p7").acked(1, "a", "p9").sent(1, "a", "x", 1).event(2, "a", "tick").records:
         evaluator.observe(record)

@@ -72,7 +72,8 @@ def test_verdict_shape(bundle: Bundle) -> None:
     assert verdicts is not None
     lines = list(bundle.lines())
     for verdict in verdicts:
-        assert list(verdict) == ["name", "kind", "parameters", "outcome", "evidence"]
+        reason = ["note"] if verdict["outcome"] == "Inconclusive" else []
+        assert list(verdict) == ["name", "kind", "parameters", "outcome", "evidence", *reason]
         assert verdict["parameters"]["kind"] == verdict["kind"]
         assert verdict["outcome"] in ("Pass", "Fail", "Inconclusive")
         assert verdict["outcome"] != "Fail" or verdict["evidence"]

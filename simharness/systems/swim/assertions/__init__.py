@@ -1,4 +1,6 @@
-"""Assertions about SWIM nodes and pipeline stages (specification, §10.1).
+"""Assertions about membership protocols and pipeline stages (specification, §10.1).
+
+They judge the bundled SWIM, and any other peer that records the events in `events.py`.
 
 Each assertion is a frozen set of parameters, declared in a scenario or a property. For each run it
 creates a `Checker`, which reads events and state snapshots until it reaches a verdict. Methods such

@@ -26,24 +26,40 @@ from simharness.systems.swim.assertions.events import ALIVE, UNKNOWN
 
 
 class AllAliveAt(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_at"):
-    """At `at_ns` each of `peers` holds the others Alive."""
+    """At `at_ns` each of `peers` holds the others Alive.
+
+    Example:
+        >>> from simharness.systems.swim.assertions import AllAliveAt
+        >>> assertions = (AllAliveAt(at_ns=5 * S, peers=("a", "b")),)
+    """
 
     at_ns: int
     peers: tuple[str, ...]
 
     @classmethod
     def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
-        """Refuse a single peer."""
+        """Refuse a single peer.
+
+        :meta private:
+        """
         del complete
         return single_peer_errors(values)
 
     def checker(self, scenario: Scenario) -> Checker:
-        """Return a new checker for one run."""
+        """Return a new checker for one run.
+
+        :meta private:
+        """
         return _AllAliveAtChecker(self, Cluster(scenario))
 
 
 class AllAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_throughout"):
-    """In the whole window each of `peers` holds the others Alive."""
+    """In the whole window each of `peers` holds the others Alive.
+
+    Example:
+        >>> from simharness.systems.swim.assertions import AllAliveThroughout
+        >>> assertions = (AllAliveThroughout.all_peers(from_ms=5_000),)
+    """
 
     window_start_ns: int
     window_end_ns: int
@@ -61,12 +77,18 @@ class AllAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="all_al
 
     @classmethod
     def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
-        """Refuse a single peer."""
+        """Refuse a single peer.
+
+        :meta private:
+        """
         del complete
         return single_peer_errors(values)
 
     def checker(self, scenario: Scenario) -> Checker:
-        """Return a new checker for one run."""
+        """Return a new checker for one run.
+
+        :meta private:
+        """
         return _AllAliveThroughoutChecker(self, Cluster(scenario))
 
 
@@ -103,7 +125,7 @@ class _AllAliveChecker(Checker):
         """Yield the other named peers."""
         return (peer for peer in self.peers if peer != observer)
 
-    def check_views(self) -> None:
+    def check_views(self, at_ns: int) -> None:
         """Fail if a named peer is currently held in a state other than Alive, and cite the oldest such record."""
         violations = []
         for observer in self.peers:
@@ -113,7 +135,7 @@ class _AllAliveChecker(Checker):
                     violations.append((belief.evidence, describe_belief(observer, subject, belief.state)))
         if violations:
             evidence, self.note = min(violations)
-            self.conclude("Fail", evidence)
+            self.conclude("Fail", *self.views.failure_evidence(at_ns, self.peers, evidence))
 
     def pass_unless_missing(self, peers_without_view: list[str]) -> None:
         """Decide the verdict when no known view shows a violation."""
@@ -130,9 +152,9 @@ class _AllAliveAtChecker(_AllAliveChecker):
         super().__init__(assertion.peers, cluster)
         self.wake(assertion.at_ns)
 
-    def on_passed(self, _at_ns: int) -> None:
+    def on_passed(self, at_ns: int) -> None:
         """Judge the views at the end of the instant."""
-        self.check_views()
+        self.check_views(at_ns)
         if self.outcome is None:
             self.pass_unless_missing([peer for peer in self.peers if not self.views.is_complete(peer)])
 
@@ -200,7 +222,7 @@ class _AllAliveThroughoutChecker(_AllAliveChecker):
         if not all(self.views.status.is_up(peer) for peer in self.peers):
             self._peer_was_down = True
         self._peers_with_view.update(filter(self.views.is_complete, self.views.reporters))
-        self.check_views()
+        self.check_views(self._start_ns)
         if self.outcome is None and self._start_ns < self._end_ns:
             self.wake(self._end_ns)
 

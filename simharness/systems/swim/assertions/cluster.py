@@ -16,7 +16,15 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 
 from simharness import Scenario
-from simharness.extension import EvidenceRef, Handler, Payload, SnapshotView, Subscription, recorded_mutation
+from simharness.extension import (
+    EvidenceRef,
+    Handler,
+    Payload,
+    SnapshotView,
+    Subscription,
+    recorded_mutation,
+    whole_stream,
+)
 from simharness.systems.swim.assertions.events import TRANSITION, UNKNOWN, ReportedEvents
 
 _BUNDLED_KINDS: Final = ("swim", "stage")
@@ -205,6 +213,16 @@ class Views:
     def evidence_of(self, observer: str) -> EvidenceRef:
         """Return the latest record of a complete view."""
         return self._view_evidence[observer]
+
+    def failure_evidence(self, at_ns: int, observers: Iterable[str], *records: EvidenceRef) -> tuple[EvidenceRef, ...]:
+        """Return the evidence that the views of `observers`, as `records` show them, are wrong at `at_ns`.
+
+        A report ends at the last evidence. A reporter's transition may be much older than the
+        failure, so also cite the absence of a correction until `at_ns`.
+        """
+        if any(observer in self.reporters for observer in observers):
+            return (*sorted(records), whole_stream(at_ns))
+        return records
 
     def describe_missing(self, observer: str) -> str:
         """Say why the view of `observer` is not known."""

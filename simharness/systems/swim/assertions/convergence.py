@@ -19,7 +19,6 @@ from simharness.extension import (
     SafetyAssertion,
     SnapshotView,
     Subscription,
-    whole_stream,
 )
 from simharness.systems.swim.assertions.cluster import Belief, Cluster, Views, describe_belief, single_peer_errors
 from simharness.systems.swim.assertions.events import ALIVE, DEAD, TRANSITION, UNKNOWN
@@ -30,6 +29,10 @@ class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="converge
 
     Only those of `peers` that are up must agree, but they must agree about every member of their
     cluster, including members that `peers` does not list.
+
+    Example:
+        >>> from simharness.systems.swim.assertions import ConvergenceAfter
+        >>> assertions = (ConvergenceAfter.in_quiet_phase(within_ms=30_000),)
     """
 
     after_ns: int
@@ -53,17 +56,28 @@ class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="converge
 
     @classmethod
     def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
-        """Refuse a single peer."""
+        """Refuse a single peer.
+
+        :meta private:
+        """
         del complete
         return single_peer_errors(values)
 
     def checker(self, scenario: Scenario) -> Checker:
-        """Return a new checker for one run."""
+        """Return a new checker for one run.
+
+        :meta private:
+        """
         return _ConvergenceAfterChecker(self, Cluster(scenario))
 
 
 class PeerDetectedDeadWithin(SafetyAssertion, frozen=True, kw_only=True, tag="peer_detected_dead_within"):
-    """Within `within_ns` after `after_ns` every other live member holds `peer` Dead."""
+    """Within `within_ns` after `after_ns` every other live member holds `peer` Dead.
+
+    Example:
+        >>> from simharness.systems.swim.assertions import PeerDetectedDeadWithin
+        >>> assertions = (PeerDetectedDeadWithin.each_kill(within_ms=30_000),)
+    """
 
     peer: str
     after_ns: int
@@ -84,11 +98,17 @@ class PeerDetectedDeadWithin(SafetyAssertion, frozen=True, kw_only=True, tag="pe
         return AssertionTemplate(bind)
 
     def presumed_peer(self) -> str:
-        """Return the peer that this assertion presumes to be killed: a running peer cannot be detected as dead."""
+        """Return the peer that this assertion presumes to be killed: a running peer cannot be detected as dead.
+
+        :meta private:
+        """
         return self.peer
 
     def checker(self, scenario: Scenario) -> Checker:
-        """Return a new checker for one run."""
+        """Return a new checker for one run.
+
+        :meta private:
+        """
         return _PeerDetectedDeadWithinChecker(self, Cluster(scenario))
 
 
@@ -199,10 +219,8 @@ class _EventuallyChecker(Checker):
             f"{subject} is up" if observer == subject else describe_belief(observer, subject, belief.state)
             for observer, belief in beliefs.items()
         ]
-        evidence = tuple(belief.evidence for belief in beliefs.values())
-        if any(observer in self._reporters for observer in observers):
-            # A report ends at the last evidence, and the transitions may be much older than the deadline.
-            evidence = (*sorted(evidence), whole_stream(self._deadline_ns))
+        records = (belief.evidence for belief in beliefs.values())
+        evidence = self.views.failure_evidence(self._deadline_ns, observers, *records)
         return _Counterexample(evidence, ", but ".join(descriptions))
 
     def find_counterexample(self, observers: list[str]) -> _Counterexample | None:

@@ -28,6 +28,10 @@ class SelfIncarnationBounded(SafetyAssertion, frozen=True, kw_only=True, tag="se
 
     The verdict is Inconclusive if the peer records no `SwimIncarnationBumped`. The bundled SWIM only
     needs to have run, because its initial number is in its configuration.
+
+    Example:
+        >>> from simharness.systems.swim.assertions import SelfIncarnationBounded
+        >>> assertions = (SelfIncarnationBounded.each_peer(max_value=3),)
     """
 
     peer: str
@@ -44,7 +48,10 @@ class SelfIncarnationBounded(SafetyAssertion, frozen=True, kw_only=True, tag="se
         return AssertionTemplate(bind)
 
     def checker(self, scenario: Scenario) -> Checker:
-        """Return a new checker for one run."""
+        """Return a new checker for one run.
+
+        :meta private:
+        """
         return _SelfIncarnationBoundedChecker(self, Cluster(scenario))
 
 

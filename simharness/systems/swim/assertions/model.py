@@ -17,12 +17,19 @@ class SwimRulesHold(SafetyAssertion, frozen=True, kw_only=True, tag="swim_rules_
     """No node breaks a rule of the protocol.
 
     It judges the nodes with `check_model = true`, and is Inconclusive if none of them sends a probe.
+
+    Example:
+        >>> from simharness.systems.swim.assertions import SwimRulesHold
+        >>> assertions = (SwimRulesHold(),)
     """
 
     explains_itself: ClassVar[bool] = True
 
     def checker(self, scenario: Scenario) -> Checker:
-        """Return a new checker for one run."""
+        """Return a new checker for one run.
+
+        :meta private:
+        """
         modelled_peers = set()
         for peer in scenario.peers:
             # A stage nests its SWIM settings under `node`.

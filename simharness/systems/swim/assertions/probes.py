@@ -85,10 +85,17 @@ class NoFlapWhileProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_fla
 
     Only the probes between the two suspicions count. Inconclusive if no probe to or from `peer` completes in the window.
     In a protocol without a Suspect state, Dead takes its place.
+
+    Example:
+        >>> from simharness.systems.swim.assertions import NoFlapWhileProbesOk
+        >>> assertions = (NoFlapWhileProbesOk.each_peer(suspicion_timeout_ms=5_000),)
     """
 
     def checker(self, scenario: Scenario) -> Checker:
-        """Return a new checker for one run."""
+        """Return a new checker for one run.
+
+        :meta private:
+        """
         return _NoFlapWhileProbesOkChecker(self, Cluster(scenario))
 
 
@@ -97,10 +104,17 @@ class NoDeadWhenProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_dead
 
     Only the probes within one suspicion timeout before the declaration count. Inconclusive if no
     probe to or from `peer` completes in the window.
+
+    Example:
+        >>> from simharness.systems.swim.assertions import NoDeadWhenProbesOk
+        >>> assertions = (NoDeadWhenProbesOk.each_peer(suspicion_timeout_ms=5_000),)
     """
 
     def checker(self, scenario: Scenario) -> Checker:
-        """Return a new checker for one run."""
+        """Return a new checker for one run.
+
+        :meta private:
+        """
         return _NoDeadWhenProbesOkChecker(self, Cluster(scenario))
 
 

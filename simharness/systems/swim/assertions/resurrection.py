@@ -25,6 +25,10 @@ class DeadPeerResurrectsWithin(SafetyAssertion, frozen=True, kw_only=True, tag="
     """Every observer that held `peer` Dead at any time before after + within holds it Alive at that time.
 
     Observers that a partition separates from `peer` at that time do not count.
+
+    Example:
+        >>> from simharness.systems.swim.assertions import DeadPeerResurrectsWithin
+        >>> assertions = (DeadPeerResurrectsWithin.in_quiet_phase(within_ms=30_000),)
     """
 
     peer: str
@@ -47,7 +51,10 @@ class DeadPeerResurrectsWithin(SafetyAssertion, frozen=True, kw_only=True, tag="
         return AssertionTemplate(bind)
 
     def checker(self, scenario: Scenario) -> Checker:
-        """Return a new checker for one run."""
+        """Return a new checker for one run.
+
+        :meta private:
+        """
         return _DeadPeerResurrectsWithinChecker(self, Cluster(scenario))
 
 
@@ -99,7 +106,7 @@ class _DeadPeerResurrectsWithinChecker(Checker):
         if snapshot.state(self._peer) == DEAD:
             self._held_dead.add(host)
 
-    def on_passed(self, _at_ns: int) -> None:
+    def on_passed(self, at_ns: int) -> None:
         """Decide the verdict at the deadline."""
         if not self._views.status.is_up(self._peer):
             self.inconclusive(f"{self._peer} is down at the deadline")
@@ -117,7 +124,7 @@ class _DeadPeerResurrectsWithinChecker(Checker):
         members = [observer for observer in observers if observer in reported.members]
         if violations:
             evidence, self.note = min(violations)
-            self.conclude("Fail", evidence)
+            self.conclude("Fail", *self._views.failure_evidence(at_ns, held_dead, evidence))
         elif missing_input := reported.describe_missing(TRANSITION, members):
             self.inconclusive(missing_input)
         elif not held_dead:

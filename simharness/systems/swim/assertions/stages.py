@@ -24,7 +24,12 @@ from simharness.systems.swim.assertions.cluster import Cluster
 
 
 class WorkerAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="worker_alive_throughout"):
-    """The stage `peer` is Running in the whole window, both ends included."""
+    """The stage `peer` is Running in the whole window, both ends included.
+
+    Example:
+        >>> from simharness.systems.swim.assertions import WorkerAliveThroughout
+        >>> assertions = (WorkerAliveThroughout.each_peer(),)
+    """
 
     peer: str
     window_start_ns: int
@@ -42,12 +47,20 @@ class WorkerAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="wor
         return AssertionTemplate(bind)
 
     def checker(self, scenario: Scenario) -> Checker:
-        """Return a new checker for one run."""
+        """Return a new checker for one run.
+
+        :meta private:
+        """
         return _WorkerAliveThroughoutChecker(self, Cluster(scenario))
 
 
 class NameResolvesWithin(SafetyAssertion, frozen=True, kw_only=True, tag="name_resolves_within"):
-    """Each of `observers` shows `name` in a snapshot of [from, from + within]."""
+    """Each of `observers` shows `name` in a snapshot of [from, from + within].
+
+    Example:
+        >>> from simharness.systems.swim.assertions import NameResolvesWithin
+        >>> assertions = (NameResolvesWithin.everywhere(name="stage-1", within_ms=10_000),)
+    """
 
     name: str
     observers: tuple[str, ...]
@@ -69,7 +82,10 @@ class NameResolvesWithin(SafetyAssertion, frozen=True, kw_only=True, tag="name_r
         return AssertionTemplate(bind)
 
     def checker(self, scenario: Scenario) -> Checker:
-        """Return a new checker for one run."""
+        """Return a new checker for one run.
+
+        :meta private:
+        """
         return _NameResolvesWithinChecker(self, Cluster(scenario))
 
 
