@@ -33,7 +33,7 @@ class SwimRulesHold(SafetyAssertion, frozen=True, kw_only=True, tag="swim_rules_
         modelled_peers = set()
         for peer in scenario.peers:
             # A stage nests its SWIM settings under `node`.
-            swim_config = peer.kind_config.get("node") or peer.kind_config
+            swim_config = (peer.kind_config.get("node") or {}) if peer.kind == "stage" else peer.kind_config
             if swim_config.get("check_model"):
                 modelled_peers.add(peer.id)
         return _SwimRulesHoldChecker(modelled_peers)
