@@ -17,16 +17,23 @@ class SwimRulesHold(SafetyAssertion, frozen=True, kw_only=True, tag="swim_rules_
     """No node breaks a rule of the protocol.
 
     It judges the nodes with `check_model = true`, and is Inconclusive if none of them sends a probe.
+
+    Example:
+        >>> from simharness.systems.swim.assertions import SwimRulesHold
+        >>> assertions = (SwimRulesHold(),)
     """
 
     explains_itself: ClassVar[bool] = True
 
     def checker(self, scenario: Scenario) -> Checker:
-        """Return a new checker for one run."""
+        """Return a new checker for one run.
+
+        :meta private:
+        """
         modelled_peers = set()
         for peer in scenario.peers:
             # A stage nests its SWIM settings under `node`.
-            swim_config = peer.kind_config.get("node") or peer.kind_config
+            swim_config = (peer.kind_config.get("node") or {}) if peer.kind == "stage" else peer.kind_config
             if swim_config.get("check_model"):
                 modelled_peers.add(peer.id)
         return _SwimRulesHoldChecker(modelled_peers)
@@ -61,7 +68,10 @@ class _SwimRulesHoldChecker(Checker):
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
         """Pass if a model ran and the run was not `cut` short."""
-        self.conclude("Pass" if self._model_has_run and not cut else "Inconclusive")
+        if self._model_has_run:
+            self.conclude("Inconclusive" if cut else "Pass")
+        else:
+            self.inconclusive("no node of the bundled SWIM with `check_model = true` sent a probe")
 
 
 def _describe_violation(host: str | None, event: Payload) -> str:
