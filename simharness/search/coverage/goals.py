@@ -29,7 +29,7 @@ class GoalKind(StrEnum):
     CHECK = auto()
     """A named check gets a verdict other than Inconclusive."""
     REASON = auto()
-    """Explains a missed `ASSERTION`, and always counts as reached. Its subject is `<assertion>: <verdict's note>`."""
+    """Explains a missed `ASSERTION`, and always counts as reached. It has the same subject, and a `reason`."""
     TEMPLATE = auto()
     """A template gives an assertion."""
     EVENT = auto()
@@ -62,16 +62,22 @@ class Goal(NamedTuple):
     kind: GoalKind
     subject: str = ""
     """What the goal is about, such as the name of an event. Empty if it concerns the whole test."""
+    reason: str = ""
+    """For the kind `REASON`, the note of an Inconclusive verdict."""
 
     def __str__(self) -> str:
-        """Return the key of the goal in the JSON row of a sweep, such as `event:Deposited`."""
-        return f"{self.kind}:{self.subject}"
+        """Return the key of the goal in the JSON row of a sweep, such as `event:Deposited`. A reason is a second line."""
+        key = f"{self.kind}:{self.subject}"
+        return f"{key}\n{self.reason}" if self.reason else key
 
     @classmethod
     def from_key(cls, key: str) -> "Goal":
         """Return the goal of a key that matches `KEY_PATTERN`."""
         kind, _, subject = key.partition(":")
-        return cls(GoalKind(kind), subject)
+        reason = ""
+        if kind == GoalKind.REASON:
+            subject, _, reason = subject.partition("\n")
+        return cls(GoalKind(kind), subject, reason)
 
 
 Goals = dict[Goal, bool]

@@ -138,11 +138,8 @@ def why_inconclusive(total: Mapping[Goal, bool], assertion: str) -> str:
 
     `assertion` is a kind of assertion, with or without its arguments in parentheses.
     """
-    reasons = []
-    for goal in total:
-        subject, _, reason = goal.subject.partition(": ")
-        if goal.kind is GoalKind.REASON and assertion in (subject, subject.partition("(")[0]):
-            reasons.append(reason)
+    explanations = [goal for goal in total if goal.kind is GoalKind.REASON]
+    reasons = [goal.reason for goal in explanations if assertion in (goal.subject, goal.subject.partition("(")[0])]
     return "; ".join(reasons[:_MAX_REASONS])
 
 
@@ -216,7 +213,7 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
         decided = _verdict_goal(assertion, run.scenario)
         add_goals(goals, {decided: verdict.outcome != "Inconclusive"})
         if decided.kind is GoalKind.ASSERTION and verdict.outcome == "Inconclusive" and verdict.note:
-            goals[Goal(GoalKind.REASON, f"{decided.subject}: {verdict.note}")] = True
+            goals[Goal(GoalKind.REASON, decided.subject, verdict.note)] = True
         if isinstance(assertion, EventCount | EventRate):
             add_goals(goals, dict(_goals_of_bound(assertion, run, counters, kinds)))
         elif kind_of(assertion) in _HISTORY_CHECKS:
