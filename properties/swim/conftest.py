@@ -25,6 +25,7 @@ _ORDER: Final = (
     "StageDeath",
     "GossipEnds",
     "GossipFlap",
+    "GossipFlapRules",
     "GossipFlapHealthy",
     "DemandServed",
     "OutageSettles",

@@ -16,7 +16,7 @@ from simharness.systems.swim.properties import SwimProperty
 from simharness.systems.swim.strategies import swim_cluster
 
 
-class GossipFlap(SwimProperty):
+class GossipFlap(sim.SimulationMachine):
     """No peer flaps while probes succeed both ways, and no incarnation number exceeds 15 in 20 seconds.
 
     Four to six peers have links of 120 to 150 ms, with a direct timeout of 200 ms. This is below
@@ -39,6 +39,19 @@ class GossipFlap(SwimProperty):
         loss_ppm=range(5_000, 30_001, 500),
     )
     assertions = (NoFlapWhileProbesOk.each_peer(), SelfIncarnationBounded.each_peer(max_value=15))
+    max_examples = 8
+
+
+class GossipFlapRules(SwimProperty):
+    """Every node follows the protocol in the scenarios of `GossipFlap`.
+
+    This is a separate property because an example ends at its first failure. A node usually breaks
+    a rule before it flaps, so the broken rule would hide the flap.
+
+    Catches the planted bug RELAY_LEAKS_REQUESTS.
+    """
+
+    scenarios = GossipFlap.scenarios
     max_examples = 8
 
 

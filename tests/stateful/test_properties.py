@@ -115,7 +115,7 @@ def test_properties_conclude(name: str) -> None:
 def test_the_deployed_profile_fails(tmp_path: Path) -> None:
     """With the deployed profile `gossip_flap` fails; the text alone replays it, by the file and by the search."""
     test = tmp_path / "test_flap.py"
-    test.write_text(Path(registry.LIBRARY, "swim", "test_flap.py").read_text().partition("class GossipFlapHealthy")[0])
+    test.write_text(Path(registry.LIBRARY, "swim", "test_flap.py").read_text().partition("class GossipFlapRules")[0])
     tmp_path.joinpath("pytest.ini").write_text("[pytest]\n")
     done = run_pytest(tmp_path, "-v", "--sim-option=swim.profile=deployed", "--hypothesis-seed=1", "test_flap.py")
     assert done.returncode == 1, done.stdout
@@ -130,7 +130,7 @@ def test_the_deployed_profile_fails(tmp_path: Path) -> None:
     assert len(scenario.peers) == 4  # the fewest that the space draws
     assert scenario.mutations == ()
     failed = [verdict.kind for verdict in simulate(scenario, KINDS).verdicts if verdict.outcome == "Fail"]
-    assert failed == ["swim_rules_hold"]  # it breaks a rule before it flaps
+    assert failed == ["no_flap_while_probes_ok"]
 
 
 def test_the_attributes_of_a_machine_are_documented() -> None:

@@ -330,6 +330,16 @@ class FixedTable(IndirectProbes):
         super().add(probe, tick, nack_at)
 
 
+class RelayLeaksRequests(IndirectProbes):
+    """A relay never drops an unanswered request, so its memory grows without limit."""
+
+    __slots__ = ()
+
+    def __init__(self, lifetime: int) -> None:
+        del lifetime
+        super().__init__(NEVER)
+
+
 class AckDispatchedAsPing(SwimNode):
     """An Ack is handled as a Ping, so no probe is ever acknowledged.
 
@@ -401,6 +411,7 @@ _BUG_CLASSES: Final[Mapping[Bug, tuple[type, ...]]] = {
     Bug.NAMES_DELAY_PROBES: (NamesDelayProbes,),
     Bug.NO_BACKOFF: (NoBackoff,),
     Bug.GOSSIP_FILLS_QUEUE: (GossipFillsQueue,),
+    Bug.RELAY_LEAKS_REQUESTS: (RelayLeaksRequests,),
 }
 """The classes that implement each bug. The first class supplies the description."""
 

@@ -251,6 +251,7 @@ class SwimHost:
                 directory=directory,
                 resolve=self.node.resolve,
                 detector=self.node.detector,
+                relayed_probes=self.node.relayed_probes,
                 entries=self.node.entries,
                 digest=self.node.digest,
                 rules_off=config.get("rules_off", ()),

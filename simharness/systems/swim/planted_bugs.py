@@ -57,6 +57,7 @@ _FOUND_BY: Final[Mapping[str, _Detection]] = {
     "NAMES_DELAY_PROBES": _Detection("slow_host", "event_count", 1, 6),
     "NO_BACKOFF": _Detection("slow_network", "all_alive_throughout", 1, 4),
     "GOSSIP_FILLS_QUEUE": _Detection("small_relay_queue", "only_dead_peers_declared_dead", 1, 4),
+    "RELAY_LEAKS_REQUESTS": _Detection("gossip_flap_rules", "swim_rules_hold", 0, 4),
 }
 """How each bug must be detected.
 

@@ -45,6 +45,7 @@ SYSTEM: Final = Plugin(
         "detection_time": f"{LIBRARY}/swim/test_failure_detection.py:DetectionTime",
         "gossip_flap": f"{LIBRARY}/swim/test_flap.py:GossipFlap",
         "gossip_flap_healthy": f"{LIBRARY}/swim/test_flap.py:GossipFlapHealthy",
+        "gossip_flap_rules": f"{LIBRARY}/swim/test_flap.py:GossipFlapRules",
         "gossip_ends": f"{LIBRARY}/swim/test_operations.py:GossipEnds",
         "healthy_cluster": f"{LIBRARY}/swim/test_probes.py:HealthyCluster",
         "join_cost": f"{LIBRARY}/swim/test_liveness.py:JoinCost",

@@ -8,12 +8,15 @@ The checks describe the required messages (`due`) and the sent messages (`seen`)
 same lists serve for the comparison and for the failure report.
 """
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.messages import Ack, IndirectAck, IndirectNack, Ping, PingReq
 from simharness.systems.swim.model.rules import Rule, Rules
 from simharness.systems.swim.model.steps import Start, Step, relayed_pings
+
+_MAX_REQUEST_AGE: Final = 5
+"""In suspicion timeouts. The limit is generous, because it only has to tell a memory leak from a long lifetime."""
 
 
 class AnswerRule(Rule):
@@ -28,6 +31,9 @@ class AnswerRule(Rule):
     RELAY_FORWARDS_THE_ACK = (
         "A relay forwards the first Ack of its Ping with the sequence of the PingReq. It may forget a request after two"
         " probe timeouts or a suspicion timeout."
+    )
+    RELAY_FORGETS_OLD_REQUESTS = (
+        "When a relay takes a PingReq, it holds no unanswered request that is older than five suspicion timeouts."
     )
     RELAY_REPORTS_SILENCE = (
         "If a PingReq asks for it, the relay sends one nack in the second half of a probe timeout without an Ack."
@@ -76,6 +82,7 @@ class AnswerRules(Rules):
 
         if isinstance(received, PingReq):
             self._check_relaying(step, received)
+            self._check_forgetting(step)
         self._check_forwarding(step)
         self._check_nacks(step)
 
@@ -89,6 +96,16 @@ class AnswerRules(Rules):
             self._awaiting_ack[ping] = request
             if ping_req.nack:
                 self._awaiting_nack[ping] = request
+
+    def _check_forgetting(self, step: Step) -> None:
+        """Check that unanswered requests do not pile up. No message shows such a leak, so this reads the node's state."""
+        max_age = _MAX_REQUEST_AGE * self._config.suspicion_timeout
+        for probe in self.start.relayed_probes():
+            request = self._awaiting_ack.get((probe.ping_sequence, probe.target))
+            if request is not None and step.tick - request.step.tick > max_age:
+                expected = f"no open request from before tick {step.tick - max_age}"
+                seen = f"a request to ping {self._name(probe.target)} from tick {request.step.tick}"
+                self.report(AnswerRule.RELAY_FORGETS_OLD_REQUESTS, expected, seen, [request.step])
 
     def _check_forwarding(self, step: Step) -> None:
         """Check that the node sends an IndirectAck exactly when a relayed Ping is answered."""

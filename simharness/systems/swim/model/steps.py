@@ -12,6 +12,7 @@ import msgspec
 from simharness.systems.swim.config import SwimConfig
 from simharness.systems.swim.diagnostics import DiagnosticEvent, ProbeSent
 from simharness.systems.swim.ids import Directory, NodeId
+from simharness.systems.swim.indirect_probes import IndirectProbe
 from simharness.systems.swim.messages import Message, MetadataEntry, NameEntry, Ping, PingReq
 from simharness.systems.swim.operations import Leave, Operation
 from simharness.systems.swim.probe import DetectorState
@@ -37,6 +38,8 @@ class Start(NamedTuple):
     """Asks the node for the names, tombstones and metadata that it holds."""
     digest: Callable[[], str] = str
     """Asks the node for the digest of its state."""
+    relayed_probes: Callable[[], Iterable[IndirectProbe]] = tuple
+    """Asks the node for the probes that it keeps open for other nodes."""
     rules_off: Collection[str] = ()
     """The names of the rules that the node may break."""
 

@@ -41,6 +41,7 @@ def test_the_node_keeps_the_rules(*, lifeguard: bool) -> None:
 
 PLANTED_BUGS = [
     ("PROBE_KEY_SHARED", "PING_HAS_NEW_SEQUENCE"),
+    ("RELAY_LEAKS_REQUESTS", "RELAY_FORGETS_OLD_REQUESTS"),
     ("DEMAND_QUEUE_STUCK", "DOUBT_DEMANDS_A_PROBE"),
     ("OWN_PAUSE_COUNTED", "PAUSE_REPEATS_THE_PROBE"),
     ("NO_BACKOFF", "LATE_ACK_RAISES_BACKOFF"),
@@ -158,6 +159,7 @@ HARMLESS_CHANGES: dict[str, Any] = {
     "probe.ProbeCycle._last_call_at": lambda real, *given: real(*given) - 1,
     "probe.ProbeCycle._budget": lambda real, cycle: real(cycle) + 1,
     "probe.ProbeCycle.next_sequence": lambda real, cycle: 2 * real(cycle),
+    "indirect_probes.IndirectProbes.__init__": lambda real, probes, lifetime: real(probes, 4 * lifetime),
     "probe.LAST_CALLS": 3,
     "node.nack_after": lambda _, timeout: timeout * 2 // 3,
     "lifeguard._FRACTION_BITS": 16,
