@@ -18,7 +18,7 @@ from simharness.report.story.history_builder import LISTED_INFLUENCES, failure_h
 from simharness.report.story.record_text import describe_event, is_command, seconds
 from simharness.report.story.requests import describe_request, requests_of
 from simharness.report.story.run_report import RunReport
-from simharness.report.story.states import SampledStates, StateSpan, sample_states, states_of
+from simharness.report.story.states import SampledStates, StateSpan, beliefs_of, sample_states, states_of
 from simharness.report.story.timeline import Timeline, TimeWindow
 from simharness.report.story.trial_report import trial_report
 from simharness.search.shrink.causes import REDRAWN_RUNS, Explanation, causes_of
@@ -195,7 +195,7 @@ def _belief_chart(timeline: Timeline, samples: SampledStates, palette: Palette) 
         for observer in timeline.members
         if observer != subject and (not only or observer in only or subject in only)
     ]
-    rows = samples.beliefs(sorted(pairs, key=lambda pair: pair not in cited))
+    rows = beliefs_of(run, samples, sorted(pairs, key=lambda pair: pair not in cited))
     description = "The state that each peer holds for others"
     return state_chart(run, rows, palette, width=_WIDTH, description=description) if rows else None
 
