@@ -90,7 +90,7 @@ def meshes(
     *,
     peers: Number = 3,
     config: Config | None = None,
-    initial_state: str = "ready",
+    initial_state: str | None = None,
     tick_ms: Number = 100,
     link: st.SearchStrategy[LinkPolicy] | None = None,
     shape: MeshShape = "full",
@@ -107,7 +107,7 @@ def meshes(
         kind: A host kind, or the name of one; or several, each with its number of peers.
         peers: The number of peers, for a single host kind.
         config: Their raw `kind_config`, which the host kind checks and resolves.
-        initial_state: Their initial state.
+        initial_state: Their initial state; defaults to each host kind's.
         tick_ms: Their tick period.
         link: The link policy; `links()` if not given.
         shape: Which peers have links: all pairs (`"full"`), neighbours (`"ring"`, `"chain"`), or the first peer and
@@ -155,7 +155,7 @@ class _MeshOptions(TypedDict, total=False):
 
     peers: Number
     config: Config | None
-    initial_state: str
+    initial_state: str | None
     tick_ms: Number
     link: st.SearchStrategy[LinkPolicy] | None
     via: st.SearchStrategy[RelayDecl] | None
@@ -218,7 +218,12 @@ def _relay_links(relay: str, ids: tuple[str, ...]) -> tuple[LinkDecl, ...]:
 
 
 def _declare_peers_by_kind(
-    counts: Mapping[Kind, int], ids: tuple[str, ...], raw_config: Mapping[str, Any], *, initial_state: str, tick_ns: int
+    counts: Mapping[Kind, int],
+    ids: tuple[str, ...],
+    raw_config: Mapping[str, Any],
+    *,
+    initial_state: str | None,
+    tick_ns: int,
 ) -> tuple[PeerDecl, ...]:
     """Return the peers of all kinds, one kind after the other."""
     kinds = [kind for kind, count in counts.items() for _ in range(count)]

@@ -114,7 +114,7 @@ class SwimProfile(msgspec.Struct, frozen=True, kw_only=True):
 _DEFAULT_COUNTS: Final = {"indirect_ping_fanout": 3, "gossip_lambda": 3, "max_piggyback": 6, "max_message_bytes": 4_096}
 
 PROFILES: Final[Mapping[str, SwimProfile]] = {
-    "current": SwimProfile(ticks={"join_at_ns": 0}, counts=_DEFAULT_COUNTS),
+    "current": SwimProfile(ticks={"probe_interval_ns": 10, "join_at_ns": 0}, counts=_DEFAULT_COUNTS),
     "deployed": SwimProfile(  # from the three captured production runs of 2026-05-20
         bugs=DEPLOYED,
         ticks={

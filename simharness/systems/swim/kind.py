@@ -68,6 +68,7 @@ class SwimTable(msgspec.Struct):
     probe_timeout_ns: _Positive | None = None
     """A third of the probe interval, unless the profile has a default."""
     suspicion_timeout_ns: _Positive | None = None
+    """Five probe intervals, unless the profile has a default."""
     dead_reprobe_interval_ns: _Natural | None = None
     """Five probe intervals, unless the profile has a default. With 0, dead members are never probed."""
     join_at_ns: _Natural | None = None
@@ -162,9 +163,10 @@ def _with_defaults(config: Mapping[str, Any], tick_ns: int) -> dict[str, Any]:
     profile = PROFILES[config["profile"]]
     table: dict[str, Any] = {field: ticks * tick_ns for field, ticks in profile.ticks.items()} | dict(profile.counts)
     table |= config
-    if interval_ns := table.get("probe_interval_ns"):
-        table.setdefault("probe_timeout_ns", max(1, interval_ns // 3 // tick_ns) * tick_ns)
-        table.setdefault("dead_reprobe_interval_ns", 5 * interval_ns)
+    interval_ns = table["probe_interval_ns"]
+    table.setdefault("probe_timeout_ns", max(1, interval_ns // 3 // tick_ns) * tick_ns)
+    table.setdefault("suspicion_timeout_ns", 5 * interval_ns)
+    table.setdefault("dead_reprobe_interval_ns", 5 * interval_ns)
     table["bugs"] = [bug.value for bug in Bug if bug in profile.bugs or bug in config["bugs"]]
     if table["lifeguard"] is True:
         table["lifeguard"] = msgspec.to_builtins(Lifeguard())
@@ -176,9 +178,6 @@ def _with_defaults(config: Mapping[str, Any], tick_ns: int) -> dict[str, Any]:
 
 def _duration_errors(table: Mapping[str, Any], written: Mapping[str, Any], tick_ns: int) -> Iterator[tuple[str, str]]:
     """Check the durations. `written` holds what the user wrote, and `table` also has the defaults."""
-    for field in ("probe_interval_ns", "suspicion_timeout_ns"):
-        if field not in table:
-            yield field, 'required; only profile = "deployed" has a default'
     uneven = [field for field, value in written.items() if field.endswith("_ns") and value % tick_ns]
     for field in uneven:
         yield field, f"must be a whole multiple of the tick ({tick_ns} ns)"
