@@ -153,13 +153,21 @@ class _Importer:
             self._watch.use(request("last_use"))
 
     def _give_up(self, reason: str) -> NoReturn:
-        """Abandon the current import: tell the parent how to continue without it, and exit."""
+        """Abandon the current import: tell the parent how to continue without it, and exit.
+
+        Suppose that the batch is `[a, b, c]`, and that `b` imports `x`, reads the clock, and would
+        go on to import `y`. Then `b` is `running` and `x` is `finished`. The tracer finds `y` in the
+        source code of `b`, and returns it in `remaining`. We report `[[a], [x, y, c]]`.
+
+        `loaded` is None if the import has already changed the environment, and `remaining` is None
+        if it has done so or is going to. We then report only `[[a], [x]]`.
+        """
         names = self._names
         index = self._index
         running, finished = sharing.progress_of_import(self._modules_before, self._environment_before)
         loaded = list(sys.modules) if dict(os.environb) == self._environment_before else None
         culprits = running or [names[index]]  # some uses show only after the import
-        remaining = []
+        remaining: list[str] | None = []
         if reason != _IMPORT_FAILED:
             remaining = request("give_up_import", culprits, reason, loaded, [*map(str, sys.path)])
         # The modules that have finished importing can still be shared. So can later imports, unless
