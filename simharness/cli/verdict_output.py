@@ -29,7 +29,7 @@ from simharness.support.errors import InputError
 from simharness.support.safe_repr import printable
 
 _WORST_FIRST: Final = ("Fail", "Abort", "Inconclusive", "Pass")
-_MAX_EVIDENCE: Final = 3
+_MAX_EVIDENCE: Final = 4
 _MAX_STEPS: Final = 12
 _MAX_QUOTE_CHARS: Final = 160
 _EVENT_LINE: Final = "events.ndjson:"

@@ -5,7 +5,7 @@ import re
 import simharness as sim
 from simharness.report.html.run_page import render_page
 from simharness.report.story.run_report import FailedCheck, RunReport
-from simharness.report.story.states import SampledStates
+from simharness.report.story.states import SampledStates, beliefs_of
 from simharness.report.story.timeline import Timeline
 from simharness.simulator.scenario.checks import Event, Trace
 from tests.documents import ROOT
@@ -35,6 +35,23 @@ def test_beliefs_begin_with_the_pair_that_failed() -> None:
     chosen = drawn("stage-0").partition("Who believes what")[2]
     assert "stage-0 on orchestrator" in chosen
     assert "stage-2 on stage-1" not in chosen
+
+
+def test_beliefs_come_first_and_need_no_snapshots() -> None:
+    """Events give the views, and a kill of the observer ends them. A `to` that names a peer is not a state."""
+    scenario = sim.load(ROOT / "scenarios/raft/healthy.toml")
+    reports = [("b", "Alive"), ("b", "Suspect"), ("c", "a"), ("c", "b")]
+    events = [
+        Event(at, at, "a", "SwimTransition", {"kind": "SwimTransition", "peer": peer, "to": to})
+        for at, (peer, to) in enumerate(reports)
+    ]
+    events.append(Event(4, 4, None, "Mutation", {"kind": "Mutation", "mutation": {"kind": "peer_kill", "peer": "a"}}))
+    run = RunReport(Trace(scenario, events), (), (), {}, [], 10, "")
+    samples = SampledStates([], {}, 10)
+    assert beliefs_of(run, samples, [("a", "b"), ("a", "c")]) == [("a on b", [(0, 1, "Alive"), (1, 4, "Suspect")])]
+    timeline = Timeline(run)
+    page = render_page(timeline, timeline.around(None, None), samples, {})
+    assert page.index("Who believes what") < page.index("a on b") < page.index("What broke")
 
 
 def test_links_can_be_the_cause() -> None:

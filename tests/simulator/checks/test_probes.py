@@ -74,7 +74,7 @@ def test_strictly_between_is_by_file_order() -> None:
     """A probe that ends in the instant of a Suspect counts or not by its line."""
     inside = both(Run().turn(20, "a", "b", "Alive", "Suspect"), 20)
     inside.turn(20, "a", "b", "Suspect", "Alive").turn(20, "a", "b", "Alive", "Suspect")
-    assert failed_at(FLAP, inside) == (0, 3, 4)
+    assert failed_at(FLAP, inside) == (0, 1, 3, 4)
     failure = Run().timed_out(20, "a", "b").turn(20, "a", "b", "Alive", "Suspect")
     assert (
         outcome(FLAP, both(failure, 20).turn(20, "a", "b", "Suspect", "Alive").turn(20, "a", "b", "Alive", "Suspect"))
@@ -90,7 +90,7 @@ def test_equal_states_are_one() -> None:
     run.turn(22, "a", "b", "Suspect", "Alive").turn(22, "a", "b", "Alive", "Alive").turn(
         23, "a", "b", "Alive", "Suspect"
     )
-    assert failed_at(FLAP, run) == (0, 4, 6)
+    assert failed_at(FLAP, run) == (0, 2, 4, 6)
     only_alive = Run().turn(20, "a", "b", "Suspect", "Alive").turn(21, "a", "b", "Alive", "Alive")
     assert outcome(FLAP, both(only_alive, 21)) == "Pass"
     died = both(Run().turn(20, "a", "b", "Alive", "Suspect"), 21).turn(21, "a", "b", "Suspect", "Dead")

@@ -62,6 +62,15 @@ def test_defaults() -> None:
     assert list(resolved) == [field for field in SwimTable.__struct_fields__ if field in resolved]
 
 
+@pytest.mark.parametrize(("raw", "ticks"), [({}, (10, 3, 50)), ({"probe_interval_ns": 90 * TICK}, (90, 30, 450))])
+def test_timeouts_follow_the_probe_interval(raw: dict[str, Any], ticks: tuple[int, ...]) -> None:
+    """No field is required."""
+    resolved, _ = check(raw)
+    assert resolved is not None
+    config = config_from(resolved, TICK)
+    assert (config.probe_interval, config.probe_timeout, config.suspicion_timeout) == ticks
+
+
 @pytest.mark.parametrize(("interval", "timeout"), [(1, 1), (2, 1), (5, 1), (6, 2), (11, 3)])
 def test_probe_timeout_default_is_a_third_in_whole_ticks(interval: int, timeout: int) -> None:
     """Rounded down, at least one tick."""
@@ -184,9 +193,9 @@ def test_one_mistake_one_error(change: dict[str, Any], field: str) -> None:
 
 def test_independent_mistakes_come_together() -> None:
     """All of them, and the choices are named where there are any."""
-    raw = {"x": 1, "probe_mode": "best", "bugs": ["B1"], "max_piggyback": 0}
+    raw = {"x": 1, "probe_mode": "best", "bugs": ["B1"], "max_piggyback": 0, "suspicion_timeout_ns": 5 * TICK}
     found = fields(raw)
-    assert found == ["probe_mode", "bugs[0]", "max_piggyback", "x", "probe_interval_ns", "suspicion_timeout_ns"]
+    assert found == ["probe_mode", "bugs[0]", "max_piggyback", "x", "probe_interval_ns"]
     rules = dict(check(raw)[1])
     assert "periodic" in rules["probe_mode"]
     assert "REFUTE_STALE_CLAIM" in rules["bugs[0]"]

@@ -130,6 +130,7 @@ class _PairHistory:
         # The last acknowledged probe from the observer to the peer.
         self.to_peer_position = _NEVER
         self.to_peer_ns = _NEVER
+        self.to_peer_key = _NEVER
         # The last acknowledged probe from the peer to the observer.
         self.from_peer_position = _NEVER
         self.from_peer_ns = _NEVER
@@ -203,12 +204,13 @@ class _ProbeChecker(Checker):
         if change is not None and change.kind == "rebuilt" and change.peer in self._pairs:
             self._pairs[change.peer].reset()
 
-    def on_probe_to_peer(self, at_ns: int, host: str | None, event: Payload, _key: int) -> None:
+    def on_probe_to_peer(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Count a completed probe from an observer to the peer."""
         pair = self._pairs.get(host or "")
         if pair is not None and self._count_probe(at_ns, pair, event):
             pair.to_peer_position = self._position
             pair.to_peer_ns = at_ns
+            pair.to_peer_key = key
 
     def on_probe_from_peer(self, at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
         """Count a completed probe from the peer to an observer."""
@@ -281,7 +283,8 @@ class _NoFlapWhileProbesOkChecker(_ProbeChecker):
         if timeout_ns is not None and pair.probes_ok_since(suspected.position, ref.at_ns, timeout_ns):
             if lacks_suspect_state:
                 self.note = "no peer has reported Suspect, so Dead takes its place"
-            self.conclude("Fail", *(transition.evidence for transition in recent))
+            last_ack = EvidenceRef(pair.to_peer_ns, "", pair.to_peer_key)
+            self.conclude("Fail", suspected.evidence, *sorted([cleared.evidence, last_ack]), ref)
 
 
 class _NoDeadWhenProbesOkChecker(_ProbeChecker):

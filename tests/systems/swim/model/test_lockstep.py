@@ -87,9 +87,12 @@ def test_the_first_broken_rule_is_the_failure(monkeypatch: pytest.MonkeyPatch) -
     assert failure.signature == str(first.signature) == "swim_rules_hold: GOSSIP_IS_READABLE"
 
 
-@pytest.mark.parametrize("name", SYSTEM.properties)
+@pytest.mark.parametrize("name", [name for name in SYSTEM.properties if name != "gossip_flap"])
 def test_each_property_checks_the_model(name: str) -> None:
-    """It is the first assertion, so it is the failure if another one fails at the same time."""
+    """It is the first assertion, so it is the failure if another one fails at the same time.
+
+    `gossip_flap_rules` checks the model for `gossip_flap`.
+    """
     machine = property_named(name)
     assert issubclass(machine, SwimProperty)
     assert machine.assertions[0] == SwimRulesHold()
