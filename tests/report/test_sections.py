@@ -45,7 +45,8 @@ def test_beliefs_come_first_and_need_no_snapshots() -> None:
         Event(at, at, "a", "SwimTransition", {"kind": "SwimTransition", "peer": peer, "to": to})
         for at, (peer, to) in enumerate(reports)
     ]
-    events.append(Event(4, 4, None, "Mutation", {"kind": "Mutation", "mutation": {"kind": "peer_kill", "peer": "a"}}))
+    kill = {"kind": "peer_kill", "at_ns": 4, "peer": "a"}
+    events.append(Event(4, 4, None, "Mutation", {"kind": "Mutation", "mutation": kill}))
     run = RunReport(Trace(scenario, events), (), (), {}, [], 10, "")
     samples = SampledStates([], {}, 10)
     assert beliefs_of(run, samples, [("a", "b"), ("a", "c")]) == [("a on b", [(0, 1, "Alive"), (1, 4, "Suspect")])]
