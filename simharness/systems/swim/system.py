@@ -28,6 +28,7 @@ SYSTEM: Final = Plugin(
         "healthy_cluster": "simharness.systems.swim.checks:healthy_cluster",
         "join_sends_no_names_again": "simharness.systems.swim.assertions.traffic:join_sends_no_names_again",
         "know_each_other": "simharness.systems.swim.assertions.shared_state:KnowEachOther",
+        "no_new_accusation": "simharness.systems.swim.assertions.accusations:NoNewAccusation",
         "only_dead_peers_declared_dead": "simharness.systems.swim.checks:only_dead_peers_declared_dead",
         "traffic_settles": "simharness.systems.swim.protocol_checks:traffic_settles",
         "views_are_true": "simharness.systems.swim.assertions.true_views:ViewsAreTrue",

@@ -1,0 +1,74 @@
+"""The assertion `no_new_accusation`, which detects a flap from transitions alone.
+
+An observer *accuses* a peer when it moves the peer from Alive to any other state. Use this assertion
+for a window without faults or loss. Every probe must succeed there, so probe events are not needed.
+"""
+
+from simharness import Scenario
+from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion, SnapshotView, Subscription
+from simharness.systems.swim.assertions.cluster import Cluster, Views
+from simharness.systems.swim.assertions.events import ALIVE
+
+
+class NoNewAccusation(SafetyAssertion, frozen=True, kw_only=True, tag="no_new_accusation"):
+    """The cluster does not flap: in the window, none of `peers` moves another from Alive to any other state.
+
+    Unlike `AllAliveThroughout`, this accepts a peer that stays Dead. The verdict is Inconclusive if
+    a view is unknown at the end of the window, or if no peer holds another Alive.
+    """
+
+    window_start_ns: int
+    window_end_ns: int
+    peers: tuple[str, ...]
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        return _NoNewAccusationChecker(self, Cluster(scenario))
+
+
+class _NoNewAccusationChecker(Checker):
+    """Follows the views from the start of the run, and compares each transition in the window with the view before it."""
+
+    def __init__(self, assertion: NoNewAccusation, cluster: Cluster) -> None:
+        super().__init__()
+        self._peers = assertion.peers
+        self._start_ns = assertion.window_start_ns
+        self._end_ns = assertion.window_end_ns
+        self._views = Views(assertion.peers, cluster)
+        self.wake(self._end_ns)
+
+    def subscriptions(self) -> tuple[Subscription, ...]:
+        return self._views.subscriptions(self._peers, self._on_transition, self._on_status_event)
+
+    def snapshot_hosts(self) -> tuple[str, ...]:
+        return self._views.snapshot_hosts(self._peers)
+
+    def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
+        self._views.on_snapshot(at_ns, host, snapshot, key)
+
+    def _on_status_event(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+        self._views.on_status_event(at_ns, host, event, key)
+
+    def _on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+        assert host is not None
+        subject = str(event.get("peer"))
+        # A reporter may omit `from`. For a bundled peer, a snapshot of this instant may already show the new state.
+        was_alive = self._holds_alive(host, subject) if host in self._views.reporters else event.get("from") == ALIVE
+        self._views.on_transition(at_ns, host, event, key)
+        is_accusation = subject in self._peers and was_alive and event.get("to") != ALIVE
+        if is_accusation and self._start_ns <= at_ns <= self._end_ns and self.outcome is None:
+            self.note = f"{host} moves {subject} from Alive to {event.get('to')}"
+            self.conclude("Fail", EvidenceRef(at_ns, "", key))
+
+    def on_passed(self, _at_ns: int) -> None:
+        without_view = [peer for peer in self._peers if not self._views.is_complete(peer)]
+        if without_view:
+            self.inconclusive(self._views.describe_missing(without_view[0]))
+        elif any(self._holds_alive(observer, subject) for observer in self._peers for subject in self._peers):
+            self.conclude("Pass")
+        else:
+            self.inconclusive("no peer holds another Alive, so no flap was possible")
+
+    def _holds_alive(self, observer: str, subject: str) -> bool:
+        belief = self._views.belief(observer, subject)
+        return observer != subject and belief is not None and belief.state == ALIVE
