@@ -13,6 +13,7 @@ NIGHTLY = (
     "docs/how-to/plant_bugs.md",
     "docs/tutorials/django.md",
     "docs/tutorials/flaky.md",
+    "docs/tutorials/membership.md",
 )
 
 

@@ -1,0 +1,104 @@
+"""Each membership property fails for a bug of its kind, and the correct SWIM passes the shrunk scenario."""
+
+import doctest
+import sys
+from types import ModuleType
+
+import pytest
+
+import simharness as sim
+from simharness.stateful.seeded_examples import SeededExamples
+from simharness.support.errors import InputError
+from simharness.systems.swim import membership
+from simharness.systems.swim.membership import Healthy, Member  # pytest must not collect an imported property
+from tests.documents import ROOT
+from tests.stateful.running import explore
+
+SOURCE = ROOT.joinpath("examples/membership/swim.py").read_text("utf-8")
+BUGS = {
+    "acks_ignored": (Healthy, "self.acked_id = probe_id", "pass"),
+    "target_is_relay": (membership.OneLinkCut, " if peer != target]", "]"),
+    "suspicion_never_expires": (membership.DeathIsDetected, 'self.update(peer, incarnation, "Dead")', "pass"),
+    "dead_not_probed": (
+        membership.PartitionHeals,
+        "targets = self.others",
+        'targets = [peer for peer in self.others if self.view[peer][1] != "Dead"] or self.others',
+    ),
+    "death_not_refuted": (membership.RestartRejoins, "if peer == self.id:", 'if peer == self.id and state != "Dead":'),
+    "stale_suspicion_believed": (
+        membership.NoFlap,
+        "known_state = self.view[peer]\n",
+        'known_state = self.view[peer]\n        if state != "Alive": incarnation = max(incarnation, known_incarnation)\n',
+    ),
+}
+"""For each bug: the property that must find it, a piece of the tutorial's SWIM, and its faulty replacement."""
+
+SWIM = sim.JsonKind(f"{__name__}:SWIM", lambda context: sys.modules["textbook_swim"].Swim(context))
+MEMBER = Member(SWIM, settle_ms=15_000)
+
+
+@pytest.fixture
+def use_source(monkeypatch):
+    """A function that sets the code behind `SWIM`."""
+
+    def use(source):
+        module = ModuleType("textbook_swim")
+        monkeypatch.setitem(sys.modules, module.__name__, module)
+        exec(source, vars(module))  # noqa: S102  # our own example
+
+    return use
+
+
+def subclass(base, **attributes):
+    return type(base)(base.__name__, (base,), {"__module__": __name__, "member": MEMBER, **attributes})
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_bug_is_found_and_its_shrunk_scenario_passes_without_it(bug, use_source):
+    base, correct, faulty = BUGS[bug]
+    assert SOURCE.count(correct) == 1
+    use_source(SOURCE.replace(correct, faulty))
+    _, error = explore(subclass(base), shrink_seconds=5)
+    assert error is not None
+    scenario = error.failure.scenario
+    assert [verdict.outcome for verdict in sim.simulate(scenario).verdicts] == ["Fail"]
+    use_source(SOURCE)
+    assert [verdict.outcome for verdict in sim.simulate(scenario).verdicts] == ["Pass"]
+
+
+@pytest.mark.parametrize("base", [base for base, _, _ in BUGS.values()])
+@pytest.mark.parametrize(
+    ("source", "outcome"),
+    [(SOURCE, "Pass"), (SOURCE.replace("SwimTransition", "Other"), "Inconclusive")],
+    ids=["reporting", "silent"],
+)
+def test_only_a_member_that_reports_its_view_passes(base, source, outcome, use_source):
+    use_source(source)
+    run = SeededExamples("example", subclass(base)).example(0).ran.run
+    assert {verdict.outcome for verdict in run.verdicts} == {outcome}
+
+
+def test_a_subclass_adds_assertions_and_replaces_the_member():
+    count = sim.EventCount(event_kind="SwimTransition", min=1)
+    parent = subclass(Healthy, assertions=(count,))
+    child = subclass(parent, member=Member("swim", settle_ms=1_000))
+    formed, stable, added = SeededExamples("example", child).example(0).scenario.assertions
+    assert (formed.at_ns, stable.window_start_ns, added) == (sim.NS_PER_S, sim.NS_PER_S, count)
+
+
+@pytest.mark.parametrize(("name", "value"), [("member", None), ("quiet_ms", 1), ("faults", sim.faults())])
+def test_a_wrong_attribute_is_refused(name, value):
+    with pytest.raises(TypeError, match=f"`{name}"):
+        subclass(Healthy, **{name: value})
+
+
+@pytest.mark.parametrize(("name", "value"), [("settle_ms", 1e4), ("max_peers", 2), ("max_latency_ms", 0)])
+def test_a_wrong_number_is_refused(name, value):
+    with pytest.raises(InputError, match=f"Member.{name}"):
+        Member("swim", **{"settle_ms": 1_000, name: value})
+
+
+def test_the_docstring_examples_run():
+    assert doctest.testmod(membership, extraglobs={"__name__": "example"}).failed == 0
