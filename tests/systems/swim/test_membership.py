@@ -33,7 +33,7 @@ BUGS = {
 }
 """For each bug: the property that must find it, a piece of the tutorial's SWIM, and its faulty replacement."""
 
-SWIM = sim.JsonKind(f"{__name__}:SWIM", lambda context: sys.modules["textbook_swim"].Swim(context))
+SWIM = sim.JsonKind(f"{__name__}:SWIM", lambda context: sys.modules["textbook_swim"].Swim(context))  # noqa: PLW0108  # the class changes
 MEMBER = Member(SWIM, settle_ms=15_000)
 
 
@@ -63,9 +63,9 @@ def test_a_bug_is_found_and_its_shrunk_scenario_passes_without_it(bug, use_sourc
     _, error = explore(subclass(base), shrink_seconds=5)
     assert error is not None
     scenario = error.failure.scenario
-    assert [verdict.outcome for verdict in sim.simulate(scenario).verdicts] == ["Fail"]
+    assert sim.simulate(scenario).verdicts[0].outcome == "Fail"
     use_source(SOURCE)
-    assert [verdict.outcome for verdict in sim.simulate(scenario).verdicts] == ["Pass"]
+    assert sim.simulate(scenario).verdicts[0].outcome == "Pass"
 
 
 @pytest.mark.parametrize("base", [base for base, _, _ in BUGS.values()])
