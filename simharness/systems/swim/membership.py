@@ -32,6 +32,8 @@ from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
 from simharness.systems.swim.assertions import AllAliveAt, AllAliveThroughout, PeerDetectedDeadWithin
 from simharness.systems.swim.assertions.accusations import NoNewAccusation
+from simharness.systems.swim.assertions.cluster import Cluster
+from simharness.systems.swim.assertions.events import TRANSITION
 
 __all__ = ["DeathIsDetected", "Healthy", "Member", "NoFlap", "OneLinkCut", "PartitionHeals", "RestartRejoins"]
 
@@ -139,6 +141,7 @@ class _MembershipProperty(sim.SimulationMachine):
         """Yield the assertions for one scenario. By default, the cluster must form and must recover from the faults."""
         yield AllAliveAt(at_ns=cls.member.settle_ns, peers=facts.peers(None))
         yield _stay_alive(facts, facts.peers(None), from_ns=facts.scenario.duration_ns - cls.member.settle_ns)
+        yield from _require_transitions(facts)
 
 
 class _Expectations(AssertionTemplate, frozen=True):
@@ -160,6 +163,7 @@ class OneLinkCut(_MembershipProperty):
     @classmethod
     def _expect(cls, facts: Facts) -> Iterator[Assertion]:
         yield _stay_alive(facts, facts.peers(None), from_ns=cls.member.settle_ns)
+        yield from _require_transitions(facts)
 
 
 class DeathIsDetected(_MembershipProperty):
@@ -182,6 +186,7 @@ class DeathIsDetected(_MembershipProperty):
                 yield PeerDetectedDeadWithin(peer=kill.peer, after_ns=kill.at_ns, within_ns=settle_ns)
                 # Check again at the end, because stale gossip may have revived the member.
                 yield PeerDetectedDeadWithin(peer=kill.peer, after_ns=last_interval_start_ns, within_ns=interval_ns)
+        yield from _require_transitions(facts)
 
 
 class PartitionHeals(_MembershipProperty):
@@ -246,6 +251,15 @@ def _clusters(member: Member) -> st.SearchStrategy[sim.Scenario]:
 
 def _draw_outage_ns(draw: st.DrawFn, member: Member) -> int:
     return member.settle_ns * draw(st.sampled_from(_OUTAGE_PERCENTS)) // 100
+
+
+def _require_transitions(facts: Facts) -> Iterator[Assertion]:
+    """Fail a member that never reports a view, for example because the cluster does not form.
+
+    The other assertions are then only Inconclusive, which a search accepts if another example passes.
+    """
+    for peer in Cluster(facts.scenario).reporters:
+        yield sim.EventCount(event_kind=TRANSITION, peer=peer, min=1)
 
 
 def _stay_alive(facts: Facts, peers: tuple[str, ...], *, from_ns: int) -> Assertion:

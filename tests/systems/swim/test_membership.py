@@ -77,7 +77,18 @@ def test_a_bug_is_found_and_its_shrunk_scenario_passes_without_it(bug, use_sourc
 def test_only_a_member_that_reports_its_view_passes(base, source, outcome, use_source):
     use_source(source)
     run = SeededExamples("example", subclass(base)).example(0).ran.run
-    assert {verdict.outcome for verdict in run.verdicts} == {outcome}
+    assert {verdict.outcome for verdict in run.verdicts if verdict.kind != "event_count"} == {outcome}
+
+
+def test_a_cluster_that_forms_only_in_some_examples_fails(use_source):
+    use_source(
+        SOURCE.replace("def on_start(self):", "def on_start(self):\n        if len(self.peer_ids()) > 3: return")
+    )
+    _, error = explore(subclass(Healthy), shrink_seconds=1)
+    assert error is not None
+    assert sim.simulate(error.failure.scenario).verdicts[0].outcome == "Fail"
+    use_source(SOURCE)
+    assert sim.simulate(error.failure.scenario).verdicts[0].outcome == "Pass"
 
 
 def test_a_subclass_adds_assertions_and_replaces_the_member():
