@@ -34,6 +34,7 @@ from simharness.systems.swim.assertions import AllAliveAt, AllAliveThroughout, P
 from simharness.systems.swim.assertions.accusations import NoNewAccusation
 from simharness.systems.swim.assertions.cluster import Cluster
 from simharness.systems.swim.assertions.events import TRANSITION
+from simharness.systems.swim.assertions.revival import PeerStaysDead
 
 __all__ = ["DeathIsDetected", "Healthy", "Member", "NoFlap", "OneLinkCut", "PartitionHeals", "RestartRejoins"]
 
@@ -176,16 +177,18 @@ class DeathIsDetected(_MembershipProperty):
     @classmethod
     def _expect(cls, facts: Facts) -> Iterator[Assertion]:
         settle_ns = cls.member.settle_ns
-        interval_ns = settle_ns // _SNAPSHOTS_PER_SETTLE_TIME
-        last_interval_start_ns = facts.scenario.duration_ns - interval_ns
         yield AllAliveAt(at_ns=settle_ns, peers=facts.peers(None))
         for kill in facts.mutations:
             if isinstance(kill, sim.fault.PeerKill):
                 survivors = tuple(peer for peer in facts.peers(None) if peer != kill.peer)
                 yield _stay_alive(facts, survivors, from_ns=settle_ns)
                 yield PeerDetectedDeadWithin(peer=kill.peer, after_ns=kill.at_ns, within_ns=settle_ns)
-                # Check again at the end, because stale gossip may have revived the member.
-                yield PeerDetectedDeadWithin(peer=kill.peer, after_ns=last_interval_start_ns, within_ns=interval_ns)
+                yield PeerStaysDead(
+                    peer=kill.peer,
+                    observers=survivors,
+                    window_start_ns=kill.at_ns + settle_ns,
+                    window_end_ns=facts.scenario.duration_ns,
+                )
         yield from _require_transitions(facts)
 
 

@@ -30,6 +30,7 @@ SYSTEM: Final = Plugin(
         "know_each_other": "simharness.systems.swim.assertions.shared_state:KnowEachOther",
         "no_new_accusation": "simharness.systems.swim.assertions.accusations:NoNewAccusation",
         "only_dead_peers_declared_dead": "simharness.systems.swim.checks:only_dead_peers_declared_dead",
+        "peer_stays_dead": "simharness.systems.swim.assertions.revival:PeerStaysDead",
         "traffic_settles": "simharness.systems.swim.protocol_checks:traffic_settles",
         "views_are_true": "simharness.systems.swim.assertions.true_views:ViewsAreTrue",
     },

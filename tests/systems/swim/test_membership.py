@@ -91,6 +91,29 @@ def test_a_cluster_that_forms_only_in_some_examples_fails(use_source):
     assert sim.simulate(error.failure.scenario).verdicts[0].outcome == "Pass"
 
 
+@pytest.mark.parametrize(("alive_s", "dead_s"), [(36, 37), (29, 40)])
+def test_a_temporary_revival_fails(alive_s, dead_s, use_source):
+    revival = f"""
+class Swim(Swim):
+    def on_start(self):
+        super().on_start()
+        self.after({alive_s} * sim.NS_PER_S, self.report_dead_as, "Alive")
+        self.after({dead_s} * sim.NS_PER_S, self.report_dead_as, "Dead")
+
+    def report_dead_as(self, state):
+        for peer in self.others:
+            if self.view[peer][1] == "Dead":
+                self.record("SwimTransition", peer=peer, to=state)
+"""
+    use_source(SOURCE + revival)
+    _, error = explore(subclass(membership.DeathIsDetected), shrink_seconds=1)
+    assert error is not None
+    (verdict,) = sim.simulate(error.failure.scenario).verdicts
+    assert (verdict.kind, verdict.outcome) == ("peer_stays_dead", "Fail")
+    use_source(SOURCE)
+    assert sim.simulate(error.failure.scenario).verdicts[0].outcome == "Pass"
+
+
 def test_a_subclass_adds_assertions_and_replaces_the_member():
     count = sim.EventCount(event_kind="SwimTransition", min=1)
     parent = subclass(Healthy, assertions=(count,))

@@ -1,0 +1,73 @@
+"""The assertion `peer_stays_dead`, which detects that stale gossip revives a crashed member."""
+
+from simharness import Scenario
+from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion, SnapshotView, Subscription
+from simharness.systems.swim.assertions.cluster import Cluster, Views, describe_belief
+from simharness.systems.swim.assertions.events import ALIVE, SUSPECT
+
+
+class PeerStaysDead(SafetyAssertion, frozen=True, kw_only=True, tag="peer_stays_dead"):
+    """In the whole window, none of `observers` holds `peer` Alive or Suspect.
+
+    The verdict is Inconclusive if a view is unknown at the end of the window.
+    """
+
+    peer: str
+    observers: tuple[str, ...]
+    window_start_ns: int
+    window_end_ns: int
+
+    def presumed_peer(self) -> str:
+        """Return the peer whose crash the shrinker must keep."""
+        return self.peer
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        return _PeerStaysDeadChecker(self, Cluster(scenario))
+
+
+class _PeerStaysDeadChecker(Checker):
+    """Checks the views at both ends of the window, and each transition in between."""
+
+    def __init__(self, assertion: PeerStaysDead, cluster: Cluster) -> None:
+        super().__init__()
+        self._peer = assertion.peer
+        self._observers = assertion.observers
+        self._start_ns = assertion.window_start_ns
+        self._end_ns = assertion.window_end_ns
+        self._views = Views((assertion.peer,), cluster)
+        self.wake(self._start_ns)
+
+    def subscriptions(self) -> tuple[Subscription, ...]:
+        return self._views.subscriptions(self._observers, self._on_transition, self._on_status_event)
+
+    def snapshot_hosts(self) -> tuple[str, ...]:
+        return self._views.snapshot_hosts(self._observers)
+
+    def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
+        self._views.on_snapshot(at_ns, host, snapshot, key)
+
+    def _on_status_event(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+        self._views.on_status_event(at_ns, host, event, key)
+
+    def _on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+        assert host is not None
+        self._views.on_transition(at_ns, host, event, key)
+        is_revival = event.get("peer") == self._peer and event.get("to") in (ALIVE, SUSPECT)
+        if is_revival and self._start_ns < at_ns <= self._end_ns and self.outcome is None:
+            self.note = describe_belief(host, self._peer, event["to"])
+            self.conclude("Fail", EvidenceRef(at_ns, "", key))
+
+    def on_passed(self, at_ns: int) -> None:
+        for observer in self._observers:
+            belief = self._views.belief(observer, self._peer)
+            if belief is not None and belief.state in (ALIVE, SUSPECT):
+                self.note = describe_belief(observer, self._peer, belief.state)
+                self.conclude("Fail", *self._views.failure_evidence(at_ns, [observer], belief.evidence))
+                return
+        if at_ns < self._end_ns:
+            self.wake(self._end_ns)
+        elif without_view := [peer for peer in self._observers if not self._views.is_complete(peer)]:
+            self.inconclusive(self._views.describe_missing(without_view[0]))
+        else:
+            self.conclude("Pass")
