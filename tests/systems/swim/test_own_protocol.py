@@ -90,6 +90,7 @@ CASES = {
     "no timeout": (NO_TIMEOUT, joined().flaps("Suspect", again_ns=28), "Inconclusive: the suspicion timeout"),
     "one direction": (NO_FLAP, joined().acked(20, "b", "a"), "Inconclusive: a, c recorded no `SwimProbeAcked`"),
     "false death": (NO_DEAD, joined().acks(20).holds(22, "b", "a", "Dead"), "Fail"),
+    "death repeated": (NO_DEAD, joined().holds(5, "b", "a", "Dead").acks(20).holds(22, "b", "a", "Dead"), "Pass"),
     "failed probe": (
         NO_DEAD,
         joined().acks(20).event(21, "b", "SwimProbeTimedOut", target="a").holds(22, "b", "a", "Dead"),

@@ -35,6 +35,7 @@ from simharness.systems.swim.assertions.events import (
     PROBE_TIMED_OUT,
     SUSPECT,
     TRANSITION,
+    UNKNOWN,
     ReportedEvents,
 )
 
@@ -151,6 +152,8 @@ class _PairHistory:
         # The last failed probe in either direction.
         self.failure_position = _NEVER
         self.failure_ns = _NEVER
+        # The last state that a reporter gave the peer, even before the window.
+        self.reported_state = UNKNOWN
         # The last three changes of state, oldest first. Only the flap checker uses them.
         self.transitions: list[_Transition] = []
 
@@ -236,9 +239,17 @@ class _ProbeChecker(Checker):
     def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Judge a transition of the peer in an observer's view."""
         pair = self._pairs.get(host or "")
-        if pair is not None and self._start_ns <= at_ns <= self._end_ns and self.outcome is None:
+        if pair is None:
+            return
+        state = str(event.get("to"))
+        if host in self._reporters:
+            old_state = pair.reported_state
+            pair.reported_state = state
+            if state == old_state == DEAD:
+                return
+        if self._start_ns <= at_ns <= self._end_ns and self.outcome is None:
             self._position += 1
-            self.check_transition(pair, str(event.get("to")), EvidenceRef(at_ns, "", key))
+            self.check_transition(pair, state, EvidenceRef(at_ns, "", key))
 
     def on_passed(self, _at_ns: int) -> None:
         """Decide the outcome at the end of the window."""
