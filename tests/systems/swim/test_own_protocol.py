@@ -91,6 +91,14 @@ CASES = {
     "one direction": (NO_FLAP, joined().acked(20, "b", "a"), "Inconclusive: a, c recorded no `SwimProbeAcked`"),
     "false death": (NO_DEAD, joined().acks(20).holds(22, "b", "a", "Dead"), "Fail"),
     "death repeated": (NO_DEAD, joined().holds(5, "b", "a", "Dead").acks(20).holds(22, "b", "a", "Dead"), "Pass"),
+    "false removal": (NO_DEAD, joined().acks(20).holds(22, "b", "a", "Unknown"), "Fail"),
+    "late removal": (NO_DEAD, joined().holds(5, "b", "a", "Dead").acks(20).holds(22, "b", "a", "Unknown"), "Pass"),
+    "flap by removal": (NO_FLAP, joined().flaps("Unknown"), "Fail"),
+    "stays removed": (
+        RESURRECTS,
+        joined().holds(5, "b", "a", "Dead").holds(5, "c", "a", "Unknown").holds(20, "b", "a", "Alive"),
+        "Fail: c has no entry for a",
+    ),
     "failed probe": (
         NO_DEAD,
         joined().acks(20).event(21, "b", "SwimProbeTimedOut", target="a").holds(22, "b", "a", "Dead"),

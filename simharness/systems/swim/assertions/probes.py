@@ -247,6 +247,10 @@ class _ProbeChecker(Checker):
             pair.reported_state = state
             if state == old_state == DEAD:
                 return
+            if state == UNKNOWN:
+                if old_state in (DEAD, UNKNOWN):
+                    return
+                state = DEAD  # Many protocols remove a member instead of declaring it Dead.
         if self._start_ns <= at_ns <= self._end_ns and self.outcome is None:
             self._position += 1
             self.check_transition(pair, state, EvidenceRef(at_ns, "", key))

@@ -18,7 +18,7 @@ from simharness.extension import (
     Subscription,
 )
 from simharness.systems.swim.assertions.cluster import Cluster, Views, describe_belief
-from simharness.systems.swim.assertions.events import ALIVE, DEAD, TRANSITION
+from simharness.systems.swim.assertions.events import ALIVE, DEAD, TRANSITION, UNKNOWN
 
 
 class DeadPeerResurrectsWithin(SafetyAssertion, frozen=True, kw_only=True, tag="dead_peer_resurrects_within"):
@@ -96,8 +96,12 @@ class _DeadPeerResurrectsWithinChecker(Checker):
     def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         """Update the belief of `host`, and note whether it was or is now Dead."""
         if host is not None and host != self._peer:
+            old_belief = self._views.belief(host, self._peer)
+            had_entry = old_belief is not None and old_belief.state != UNKNOWN
+            # Many protocols remove a member instead of declaring it Dead.
+            is_removal = host in self._views.reporters and had_entry and event.get("to") == UNKNOWN
             self._views.on_transition(at_ns, host, event, key)
-            if DEAD in (event.get("from"), event.get("to")):
+            if is_removal or DEAD in (event.get("from"), event.get("to")):
                 self._held_dead.add(host)
 
     def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
