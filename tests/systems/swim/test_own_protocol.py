@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 import simharness as sim
 from simharness.search.coverage.vacuity import missed_goals
@@ -166,6 +167,13 @@ def test_a_program_that_prints_events(name, outcomes, monkeypatch):
 def test_a_failure_cites_the_transition_and_the_deadline(assertion):
     run = joined().holds(5, "b", "a", "Dead")
     assert support.failed_at(assertion, run, peers=PEERS)[-2:] == (run.records[-1].sequence, -1)
+
+
+@pytest.mark.parametrize("timeout", ["5s", -1])
+def test_an_unusable_timeout_setting_is_unknown(timeout):
+    peers = [replace(peer, kind_config={"suspicion_timeout_ns": timeout}) for peer in PEERS]
+    run = joined().acks(20).holds(22, "b", "a", "Dead")
+    assert support.outcome(swim.NoDeadWhenProbesOk(peer="a", **WINDOW), run, peers=peers) == "Inconclusive"
 
 
 class Silent(sim.Node):

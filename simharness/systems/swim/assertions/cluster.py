@@ -63,12 +63,15 @@ class Cluster:
 def _member_facts(peer: str, kind: str, tick_period_ns: int, config: Mapping[str, Any]) -> MemberFacts:
     embeds_node = kind == "stage" and "node" in config
     node = config["node"] if embeds_node else config
+    timeout_ns = node.get("suspicion_timeout_ns")
+    if kind not in _BUNDLED_KINDS and not (isinstance(timeout_ns, int) and timeout_ns > 0):
+        timeout_ns = None  # A reporter's settings may have any type and meaning.
     return MemberFacts(
         id=peer,
         kind=kind,
         membership="swim" if embeds_node else kind,
         tick_period_ns=tick_period_ns,
-        suspicion_timeout_ns=node.get("suspicion_timeout_ns"),
+        suspicion_timeout_ns=timeout_ns,
         initial_incarnation=node.get("initial_incarnation", 0),
     )
 
