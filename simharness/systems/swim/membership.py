@@ -61,7 +61,7 @@ class Member:
         max_latency_ms: The highest one-way latency. A reordered message takes twice as long.
 
     Raises:
-        InputError: If a number is too small or not an integer.
+        InputError: If a number is too small or not an integer, or if `config` is not a mapping.
 
     Example:
         >>> member = Member("program", config={"entry": "agent:main"}, settle_ms=20_000)
@@ -75,7 +75,10 @@ class Member:
     max_latency_ms: int = 10
 
     def __post_init__(self) -> None:
-        """Refuse numbers for which no scenario can be generated."""
+        """Refuse arguments for which no scenario can be generated."""
+        config: object = self.config
+        if config is not None and not isinstance(config, Mapping):
+            raise ArgumentError("Member.config", f"must be a mapping of settings, not {shown(config)}")
         minimums = {"settle_ms": _SNAPSHOTS_PER_SETTLE_TIME, "max_peers": _MIN_PEERS, "max_latency_ms": 1}
         for name, minimum in minimums.items():
             value = getattr(self, name)

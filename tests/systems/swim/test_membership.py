@@ -128,8 +128,10 @@ def test_a_wrong_attribute_is_refused(name, value):
         subclass(Healthy, **{name: value})
 
 
-@pytest.mark.parametrize(("name", "value"), [("settle_ms", 1e4), ("max_peers", 2), ("max_latency_ms", 0)])
-def test_a_wrong_number_is_refused(name, value):
+@pytest.mark.parametrize(
+    ("name", "value"), [("settle_ms", 1e4), ("max_peers", 2), ("max_latency_ms", 0), ("config", 3)]
+)
+def test_a_wrong_argument_is_refused(name, value):
     with pytest.raises(InputError, match=f"Member.{name}"):
         Member("swim", **{"settle_ms": 1_000, name: value})
 
