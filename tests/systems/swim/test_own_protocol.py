@@ -176,6 +176,12 @@ def test_an_unusable_timeout_setting_is_unknown(timeout):
     assert support.outcome(swim.NoDeadWhenProbesOk(peer="a", **WINDOW), run, peers=peers) == "Inconclusive"
 
 
+@pytest.mark.parametrize("assertion", [ALIVE_AT, THROUGHOUT, CONVERGES])
+def test_one_peer_named_twice_is_refused(assertion):
+    errors = dict(assertion.parameter_errors({"peers": ("a", "a")}, complete=False))
+    assert errors["peers"].startswith("names one peer")
+
+
 class Silent(sim.Node):
     pass
 

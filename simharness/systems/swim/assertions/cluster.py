@@ -78,7 +78,7 @@ def _member_facts(peer: str, kind: str, tick_period_ns: int, config: Mapping[str
 
 def single_peer_errors(values: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield a (field, message) error if `peers` has just one peer, because the assertion would be vacuous."""
-    if len(values.get("peers", ())) == 1:
+    if len(set(values.get("peers", ()))) == 1:
         yield "peers", "names one peer; what peers hold of each other needs at least two"
 
 
