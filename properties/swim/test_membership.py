@@ -45,5 +45,5 @@ class NoFlap(membership.NoFlap):
     """This SWIM trusts its own probes over rumours, so it must not flap even during the faults."""
 
     member = MEMBER
-    max_examples = 3
+    max_examples = 6
     assertions = (NoFlapWhileProbesOk.each_peer(),)
