@@ -32,10 +32,10 @@ from simharness.search.draws._hypothesis import Draws, draw_from, encode_choices
 from simharness.search.example.step import Replayed
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.kinds import FAULTS
+from simharness.search.faults.milder_faults import milder_faults
 from simharness.search.faults.state import FaultState
 from simharness.search.service_rules.long_faults import timeout_ns
 from simharness.search.shrink import passes
-from simharness.search.shrink.milder_faults import milder_faults
 from simharness.search.shrink.origin import Candidate, Choices, Origin, Provenance
 from simharness.search.shrink.peer_renamings import peer_renamings
 from simharness.simulator.checks.templates import Facts
@@ -58,7 +58,7 @@ from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits, fault
 class DrawnOrigin(Origin):
     """How an example was generated. `MachineOrigin` adds the steps of user-defined rules.
 
-    Rule faults and the quiet phase keep their times. The faults of the base may depend on each
+    Timed rule faults and the quiet phase keep their times. The faults of the base may depend on each
     other, so they change only when the base is redrawn.
     """
 

@@ -4,7 +4,8 @@ A program's files are real, so the kernel stamps them with the real time. We cor
 
 - Files that Python has opened for writing are restamped with the virtual time at the end of each
   *turn*, which is when all threads wait and virtual time can advance.
-- Files changed by C code, such as SQLite, are restamped when the program next calls `stat` on them.
+- Files that C code, such as SQLite, has changed in the peer's directory are restamped when the
+  program next calls `stat` on them.
 - Files that predate the run report its start time, because their real times differ between checkouts.
 """
 
@@ -238,10 +239,10 @@ def install() -> None:
 def _wrap_rename(function: Callable[..., None]) -> Callable[..., None]:
     """Wrap `rename` or `replace`. Written files are tracked by path, so they must be stamped first."""
 
-    def rename(source: Any, target: Any, **named: Any) -> None:
+    def rename(src: Any, dst: Any, **named: Any) -> None:
         FILE_TIMES.end_turn()
-        with INODES.removing(target, named.get("dst_dir_fd")):
-            function(source, target, **named)
+        with INODES.removing(dst, named.get("dst_dir_fd")):
+            function(src, dst, **named)
 
     return rename
 

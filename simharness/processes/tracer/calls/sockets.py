@@ -206,7 +206,8 @@ def receive(
     try:
         if isinstance(file, StreamSocket):
             data = file.read(size, keep=is_peek)
-            while flags & MSG_WAITALL and 0 < len(data) < size and not is_peek and is_blocking(thread, descriptor):
+            waits_for_all = flags & MSG_WAITALL and not flags & MSG_DONTWAIT and not is_peek
+            while waits_for_all and 0 < len(data) < size and is_blocking(thread, descriptor):
                 can_continue = yield from _wait_for_more(thread, descriptor, virtual, READABLE)
                 if not can_continue or not file.unread():
                     break
@@ -487,9 +488,13 @@ def _wait_until_connected(thread: Thread, descriptor: int, virtual: VirtualFile,
     """Wait for a pending `connect`. Return 0 or an errno, which is EALREADY after a timeout."""
     # Keep a failure off the placeholder, which could not be reset for another attempt.
     virtual.is_frozen = True
-    with suppress(BlockingIOError):  # SO_SNDTIMEO has passed
-        yield from _wait_until_ready(thread, descriptor, virtual, WRITABLE)
-    virtual.is_frozen = False
+    try:
+        with suppress(BlockingIOError):  # SO_SNDTIMEO has passed
+            yield from _wait_until_ready(thread, descriptor, virtual, WRITABLE)
+    finally:  # a signal ends the wait with an exception
+        virtual.is_frozen = False
+        if not thread.has_ended:
+            virtual.show(thread, descriptor)
     return file.finish_connect()
 
 
