@@ -26,8 +26,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.extension import Assertion, AssertionTemplate, Facts
-from simharness.simulator.hosts.kind import Kind
+from simharness.extension import Assertion, AssertionTemplate, Facts, Kind
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
 from simharness.systems.swim.assertions import AllAliveAt, AllAliveThroughout, PeerDetectedDeadWithin
