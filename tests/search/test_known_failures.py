@@ -229,6 +229,7 @@ def test_a_repeated_search_checks_determinism_like_the_original(tmp_path: Path) 
     assert (session(tmp_path, change, FIXED="1")[0], known(tmp_path)) == (0, [])
 
 
+@pytest.mark.nightly
 def test_a_repeated_search_compares_its_own_largest_example(tmp_path: Path) -> None:
     """The first example depends on the process. The main search has a larger example, which does not."""
     change = _NONDETERMINISTIC.format("os.getpid()").replace("= sim.meshes", "= scenarios | sim.meshes")
@@ -258,6 +259,7 @@ settings.register_profile("long", max_examples=20)
 
 
 @pytest.mark.parametrize("option", ["--hypothesis-profile=long", "--sim-seconds=60"])
+@pytest.mark.nightly
 def test_a_repeated_search_is_as_long_as_the_original(tmp_path: Path, option: str) -> None:
     project(tmp_path, conftest=_PROFILES)
     for options in (("--hypothesis-seed=1", option), ("--hypothesis-seed=2",)):
@@ -265,6 +267,7 @@ def test_a_repeated_search_is_as_long_as_the_original(tmp_path: Path, option: st
         assert (code, "no peer has the kind other" in text) == (1, True), text
 
 
+@pytest.mark.nightly
 def test_a_repeated_search_keeps_snapshots_off(tmp_path: Path) -> None:
     change = _LATE_ERROR.replace('"--hypothesis-seed=1" in result.options', 'os.environ.get("SIMHARNESS_NO_SNAPSHOTS")')
     for options in (("--sim-no-snapshots",), ()):

@@ -55,6 +55,7 @@ def test_no_saved_file_of_the_repository_names_a_module() -> None:
 @pytest.mark.parametrize(
     ("source", "options"), [(NEVER_READY, ()), (RACE, ("--simulate",))], ids=["service", "existing"]
 )
+@pytest.mark.nightly
 def test_a_freshly_saved_file_names_no_module(source: str, options: tuple[str, ...], tmp_path: Path) -> None:
     result = run_pytest(project(tmp_path, test_it=source), "--hypothesis-seed=1", *options)
     files = list(tmp_path.rglob("*.toml"))
