@@ -116,7 +116,8 @@ def service_project(place: Path, *, fails: bool, options: str = "") -> Path:
     ("when", "examples", "options"),
     [
         pytest.param("'ready' in calls", 0, (), id="start"),
-        pytest.param("calls.count('searching') == 2 and calls[-1] == 'ready'", 2, ("-s",), id="search"),
+        # On a slow machine, the third example would run in a worker, where `_HOLD` cannot see it.
+        pytest.param("calls.count('searching') == 2 and calls[-1] == 'ready'", 2, ("-s", "--sim-jobs=1"), id="search"),
         pytest.param("calls.count('send') == 2", 3, (), id="comparison"),
     ],
 )
