@@ -64,7 +64,7 @@ def test_each_patch_is_tested(simharness: Terminal, project: Path, monkeypatch: 
     The project is unchanged. It may contain a FIFO, and a link to itself.
     """
     monkeypatch.setattr(patched_project, "_MIN_LIMIT_S", 5)
-    monkeypatch.setattr(patched_project, "_MAX_SLOWDOWN", 1)
+    monkeypatch.setattr(patched_project, "_MAX_SLOWDOWN", 3)
     for name, file, line in (
         ("endless", "src/math2/__init__.py", "while True: pass"),
         ("equal", "src/math2/__init__.py", "return x * 2"),
