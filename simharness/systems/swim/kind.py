@@ -165,7 +165,8 @@ def _with_defaults(config: Mapping[str, Any], tick_ns: int) -> dict[str, Any]:
     table |= config
     interval_ns = table["probe_interval_ns"]
     table.setdefault("probe_timeout_ns", max(1, interval_ns // 3 // tick_ns) * tick_ns)
-    table.setdefault("suspicion_timeout_ns", 5 * interval_ns)
+    # An interval below one tick is refused, and must not cause a second error about this default.
+    table.setdefault("suspicion_timeout_ns", 5 * max(interval_ns, tick_ns))
     table.setdefault("dead_reprobe_interval_ns", 5 * interval_ns)
     table["bugs"] = [bug.value for bug in Bug if bug in profile.bugs or bug in config["bugs"]]
     if table["lifeguard"] is True:

@@ -325,7 +325,6 @@ def test_errors_name_the_field_of_the_peer() -> None:
     found = resolve_config(KIND, {"probe_interval_ns": 5}, facts("a", "ready")).errors
     assert [error.field for error in found] == [
         "initial_state",
-        "kind_config.suspicion_timeout_ns",
         "kind_config.probe_interval_ns",
     ]
 
