@@ -37,9 +37,11 @@ def test_calls_overlap() -> None:
 
 
 _WAITS_FOR_ITS_SERVER = """
+import os
 from real_servers import concurrently, serve
 with serve(["sleep", "120"]) as server:
-    concurrently(lambda: print(server.pid, flush=True) or server.wait())
+    # Python aborts if a daemon thread is still inside `print` at exit.
+    concurrently(lambda: os.write(1, b"%d\\n" % server.pid) and server.wait())
 """
 
 
