@@ -83,7 +83,9 @@ def confirmed_bugs() -> Iterator[tuple[Search, Bug]]:
         for script in entry.files("confirm.py"):
             file, patch = script.with_name("scenario.toml"), script.with_name("fix.patch")
             text = file.read_text("utf-8")
-            test = tomllib.loads(text)["test"]
+            test = tomllib.loads(text).get("test")
+            if test is None:  # a property has no fault list either
+                continue
             module, name = test["function"].split(":")
             (function,) = [function for function in entry.test_functions() if function.name == name]
             has_parameters = any("mark.parametrize" in ast.unparse(node) for node in function.decorator_list)

@@ -64,9 +64,9 @@ def test_each_function_in_which_a_thread_blocks_exists(runtime: str, names: set[
     assert [name for name in names if "." in name and "self" not in functions[name].co_varnames] == []
 
 
-def test_the_function_that_switches_threads_exists() -> None:
+def test_the_functions_in_which_threads_wait_exist() -> None:
     """After a rename, the report of a busy program could blame a thread that only waits."""
-    assert stack_dump._OUR_THREAD_SWITCH in {code.co_name for code in compile_functions("program/guest/*.py")}
+    assert set(stack_dump._WAITING_FUNCTIONS) <= {code.co_name for code in compile_functions("program/guest/*.py")}
 
 
 def test_each_function_that_a_runtime_looks_for_exists() -> None:
