@@ -11,9 +11,11 @@ NIGHTLY = (
     "docs/how-to/keep_a_regression.md",
     "docs/how-to/measure_coverage.md",
     "docs/how-to/plant_bugs.md",
+    "docs/how-to/try_every_fault.md",
     "docs/tutorials/django.md",
     "docs/tutorials/flaky.md",
     "docs/tutorials/membership.md",
+    "docs/tutorials/race.md",
 )
 
 

@@ -24,6 +24,7 @@ def test_the_table_is_read() -> None:
 )
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="the table is about Python 3.11")
 @pytest.mark.parametrize(("modules", "tests", "wrong"), TABLE)
+@pytest.mark.nightly
 def test_modules_of_cpython_pass(modules: str, tests: str, wrong: str) -> None:
     """As many tests run and fail as the table says."""
     done = []

@@ -56,6 +56,7 @@ def records(directory: Path) -> int:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_each_distinct_failure_has_its_files_and_its_record(tmp_path: Path) -> None:
     """The skip that follows them hides neither. Later sessions replay them, and add no record."""
     code, text = session(tmp_path, "--sim-keep-going", after_both="pytest.skip()")

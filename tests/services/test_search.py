@@ -57,6 +57,7 @@ def test_arguments_shrink_with_the_faults() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_faults_stay_in_their_blocks() -> None:
     """After a block, each service answers at the first attempt. The file of an example repeats its run."""
     examples, faults = Task(f"{cases.__name__}::has_faults_only_in_blocks").load(), 0

@@ -19,6 +19,7 @@ FAULTS: tuple[Mutation, ...] = (
 
 
 @pytest.mark.parametrize(("reads", "outcome"), [("linearizable", "Pass"), ("serializable", "Fail")])
+@pytest.mark.nightly
 def test_only_serializable_reads_are_stale(reads: str, outcome: str) -> None:
     """A member that is cut off still answers serializable reads. No member fails."""
     peers = {name: member(name) for name in MEMBERS} | dict.fromkeys("wxyz", client("etcd_client", reads))
