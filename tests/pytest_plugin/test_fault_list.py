@@ -111,7 +111,6 @@ def test_last(): pass
 
 @pytest.mark.slow
 def test_a_refused_teardown_withdraws_an_earlier_pass(tmp_path: Path) -> None:
-    """SV8."""
     test = _TEST.format(settings="", faults="sim.fault.ConnectionReset", paths=["pay"]) + _CHECKS_AT_TEARDOWN
     project(tmp_path, bank=_BANK.format(is_broken=False), test_bank=test)
     text = run_pytest(tmp_path, "-q", "--sim-examples=2", "--sim-json=out.json").stdout

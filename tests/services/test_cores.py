@@ -59,7 +59,6 @@ def test_two_cores_find_and_shrink_what_one_does(from_workers: list[str], monkey
 
 @pytest.mark.slow
 def test_a_seed_has_one_result_in_pytest_on_one_core_on_two_on_dask_and_when_resumed(tmp_path: Path) -> None:
-    """SV14."""
     task, path = Task("tests.services.apps.planned::reads_again"), tmp_path / "rows.ndjson"
     target, whole = task.load(), list(rows(task, range(8), jobs=1))
     assert [any(row["faults"].values()) for row in whole] == [False, True, True, False, False, True, True, True]

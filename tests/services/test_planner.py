@@ -44,7 +44,7 @@ def sends_two_commands(world):
 
 
 def test_a_reply_is_named_by_its_request() -> None:
-    """SV3. Otherwise a saved fault would move to another reply when the code gets one more request."""
+    """Otherwise a saved fault would move to another reply when the code gets one more request."""
     ((scenario, _),) = draw_from(scenarios_of(sends_two_commands.service_test, {}), ())
     visits = [interaction_of(event.event) for event in sim.simulate(scenario).trace.of_kind(INTERACTION)]
     assert [str(visit.site) for visit in visits] == [
@@ -236,7 +236,7 @@ def test_recovery_gets_a_second_fault_and_the_file_repeats_both() -> None:
 
 @pytest.mark.slow
 def test_a_peer_gets_one_stop_signal() -> None:
-    """SV7. The requests of a shutdown are recovery sites, so they would get a second one."""
+    """The requests of a shutdown are recovery sites, so they would get a second one."""
     listed, failure = search_of(planned.stops_gracefully)
     assert failure is None
     assert {entry.site.summary for entry in listed.entries if entry.examples} == {"READ"}

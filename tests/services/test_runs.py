@@ -70,7 +70,6 @@ def test_a_failure_names_its_peer_and_its_cause(name: str) -> None:
 
 @pytest.mark.parametrize(("test", "note"), [(cases.skips, "skips: not today"), (cases.rejects, "`assume` rejects")])
 def test_the_file_of_a_function_that_gives_up_is_no_pass(test, note: str, tmp_path) -> None:
-    """SV8."""
     tmp_path.joinpath("test.toml").write_text(emit(scenario_of(test)), "utf-8")
     verdict = sim.simulate(tmp_path / "test.toml").verdicts[-1]
     assert (verdict.kind, verdict.outcome) == ("test_applies", "Inconclusive")
@@ -86,7 +85,7 @@ def test_the_file_of_a_function_that_gives_up_is_no_pass(test, note: str, tmp_pa
     ],
 )
 def test_a_fault_whose_message_is_not_sent_is_no_pass(summary: str, nth: int, outcome: str, tmp_path) -> None:
-    """SV8. The file names the site by its fields, and the visits of other sites do not count."""
+    """The file names the site by its fields, and the visits of other sites do not count."""
     after = After(event=INTERACTION, nth=nth, site=Site(service="test", type="request", other="api", summary=summary))
     pause = Triggered(after=after, mutation=PeerPause(at_ns=0, peer="api", duration_ns=1_000))
     text = emit(replace(scenario_of(cases.sends_one_request), triggered=(pause,)))
@@ -116,7 +115,6 @@ def test_no_fault_outlasts_its_block(test, kind, has_work) -> None:
 
 
 def test_a_restart_by_hand_is_no_effect_of_a_block() -> None:
-    """SV3."""
     run = sim.simulate(scenario_of(cases.restarts_by_hand))
     assert run.trace.of_kind("TestReturned")
     assert not goals_of_run(run, {}, {EFFECT: False}, KINDS)[EFFECT]

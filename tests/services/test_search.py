@@ -128,7 +128,6 @@ def test_an_example_that_exceeds_its_limit_fails(monkeypatch: pytest.MonkeyPatch
     [({"replicas": 3}, r"api.replicas: is 3 here, but 1 in"), ({"faults": False}, "api.faults: is False here")],
 )
 def test_a_system_that_differs_in_the_peer_is_refused(options, message: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """SV8."""
     monkeypatch.setenv("SHELL_ONLY", "")
     monkeypatch.setattr(cases, "reads_the_shell", cases.with_options(**options))
     with pytest.raises(sim.errors.InputError, match=message):

@@ -48,7 +48,6 @@ def test_a_wrong_table_gets_one_error(table: dict | None, field: str, rule: str,
 
 
 def test_a_file_with_other_peers_than_the_code_is_no_pass() -> None:
-    """SV8."""
     scenario = scenario_of(cases.sends_one_request)
     test = replace(scenario.test, services={"old": ServiceDecl()})
     peers = (replace(scenario.peers[0], id="old"), scenario.peers[1])
@@ -58,7 +57,6 @@ def test_a_file_with_other_peers_than_the_code_is_no_pass() -> None:
 
 
 def test_a_file_with_other_parameters_than_the_code_is_no_failure() -> None:
-    """SV8."""
     scenario = scenario_of(cases.sends_one_request)
     verdicts = sim.simulate(replace(scenario, test=replace(scenario.test, arguments={"old": "1"}))).verdicts
     assert [verdict.outcome for verdict in verdicts] == ["Pass", "Inconclusive"]
