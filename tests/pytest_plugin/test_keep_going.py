@@ -75,7 +75,7 @@ def test_each_distinct_failure_has_its_files_and_its_record(tmp_path: Path) -> N
 
 @pytest.mark.slow
 def test_a_missing_command_hides_no_earlier_failure(tmp_path: Path) -> None:
-    missing = "raise sim.model.errors.UnavailableError('no server')"
+    missing = "raise sim.support.errors.UnavailableError('no server')"
     code, text = session(tmp_path, "--sim-keep-going", "--sim-shrink-seconds=0", after_both=missing)
     assert (code, "2 distinct failures" in text, "ended early: no server" in text) == (1, True, True), text
 
