@@ -25,6 +25,7 @@ from typing import Final, Literal, TypedDict, cast
 
 from simharness.processes.executable.command import objection_to_directory
 from simharness.processes.shared import module_search
+from simharness.services.shared.commands import COMMAND_PORT
 from simharness.services.system.definitions import Service, ServiceSystem, as_tuple, service_words
 from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND
 from simharness.simulator.process_formats.service_test import (
@@ -46,6 +47,9 @@ class PeerConfig(TypedDict, total=False):
     """The settings that this module computes. The user's other `Service.settings` pass through."""
 
     command: list[str]
+    commands: dict[str, list[str]]
+    """Commands that `world.run` starts, by name."""
+    command_port: int
     setup: list[list[str]]
     """Commands to run before `command`."""
     env: dict[str, str]
@@ -131,6 +135,9 @@ class _ConfigBuilder:
         config = cast("PeerConfig", dict(service.settings))  # validated later, when the peers are declared
         config["command"] = self._locate_scripts(command)
         config.update(_environment(self.system, service, self.test_dir))
+        if service.commands:
+            config["commands"] = {name: self._locate_scripts(words) for name, words in service.commands.items()}
+            config["command_port"] = COMMAND_PORT
         if service.setup:
             config["setup"] = [self._locate_scripts(words) for words in service.setup]
         is_preset = service.usual_port is not None  # a ready-made server, such as PostgreSQL

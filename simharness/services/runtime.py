@@ -103,6 +103,8 @@ def _parse_python_command(command: Sequence[str]) -> _ProgramEntry | None:
 
 def _reasons_in_settings(config: Mapping[str, Any]) -> Iterator[str]:
     command = config["command"]
+    if "commands" in config:
+        yield "has `commands`"
     if _parse_python_command(command) is None:
         words = command[:2] if command[0] in {"python", "python3"} else [Path(command[0]).name]
         yield f"runs `{' '.join(words)}`, which is not a Python module or script"

@@ -24,7 +24,7 @@ from typing import Any, Final, NamedTuple
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.processes.executable.command import find_program, objection_to_directory
+from simharness.processes.executable.command import commands_of, find_program, objection_to_directory
 from simharness.processes.net.names import service_of
 from simharness.search.draws.numbers import ints, seeds
 from simharness.search.scenario_parts import declare_peers, links
@@ -179,7 +179,8 @@ def _build_peers(system: ServiceSystem, configs: dict[str, PeerConfig], runtime:
     if runtime.kind == PROGRAM_KIND:
         return _declare_peers(runtime.kind, {peer: as_program(config) for peer, config in configs.items()})
     for peer, service in system.by_peer.items():
-        _require_command(peer, service, configs[peer])
+        for words in commands_of(configs[peer]):
+            _require_program(words[0], peer, service, configs[peer])
     return _declare_peers(runtime.kind, configs)
 
 
@@ -212,9 +213,8 @@ def _declare_peers(kind: str, configs: Mapping[str, Mapping[str, Any]]) -> tuple
         raise ScenarioError(dict.fromkeys(problems)) from None  # replicas repeat the same problem
 
 
-def _require_command(peer: str, service: Service, config: PeerConfig) -> None:
-    """Raise if a peer's command is missing. With install instructions, the error skips the test."""
-    name = config["command"][0]
+def _require_program(name: str, peer: str, service: Service, config: PeerConfig) -> None:
+    """Raise if a program that a peer runs is missing. With install instructions, the error skips the test."""
     if find_program(name, {"files": {}, **config}) is not None:
         return
     if service.install:

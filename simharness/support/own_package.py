@@ -16,6 +16,7 @@ TEST_API = (f"{PACKAGE}services/", f"{PACKAGE}pytest_plugin/")
 """The test runners, and `world`."""
 
 GUEST_SCRIPT = f"{PROCESSES}tracer/shared/guest_script.py"
+COMMAND_SERVER = f"{PROCESSES}tracer/shared/command_server.py"
 GUEST_LISTINGS = f"{PROCESSES}tracer/guest/guest_listings.py"
 HIDDEN_FROM_STALLS = (f"{PROCESSES}guest/object_hashes.py", f"{PROCESSES}tracer/guest/process.py")
 """Our hooks that run where a real program makes no call, so a stall (an injected delay) must not occur in them."""

@@ -11,6 +11,7 @@ an `ExecutableConfig` as a mapping. Terms:
 """
 
 import hashlib
+import json
 import os
 import posixpath
 import stat
@@ -24,14 +25,16 @@ from simharness.processes.containment.permissions import project_directories
 from simharness.processes.executable import python_command
 from simharness.processes.shared.module_search import search_path
 from simharness.processes.shared.process_protocol import BASE_ENVIRONMENT, installation_variables
+from simharness.processes.tracer.shared.command_server import SETTINGS_VARIABLE
 from simharness.processes.tracer.shared.installed import (
     SYSTEM_PATH,
     find_installed,
     python_directory,
+    this_python,
     with_own_directory,
 )
 from simharness.processes.tracer.shared.peer_disk import VOLATILE, walk
-from simharness.processes.tracer.shared.protocol import HOME, Image, PythonStart, Template
+from simharness.processes.tracer.shared.protocol import HOME, Image, PythonStart, Sidecar, Template
 from simharness.simulator.scenario_files.env_files import variables_of
 from simharness.support import own_package
 from simharness.support.run_context import measured_coverage
@@ -68,6 +71,11 @@ def files_of(config: Mapping[str, Any], project: str) -> dict[str, str]:
     if not config.get("directory"):
         return files
     return files | {posixpath.join(project, target): source for target, source in files.items()}
+
+
+def commands_of(config: Mapping[str, Any]) -> list[list[str]]:
+    """Return the main command, followed by the values of the setting `commands`."""
+    return [config["command"], *(config.get("commands") or {}).values()]
 
 
 def find_program(name: str, config: Mapping[str, Any]) -> str | None:
@@ -134,9 +142,8 @@ def template_for(program: str, config: Mapping[str, Any], python: PythonStart | 
     variables = environment(program, config) if python else {**installation_variables(), **_ENVIRONMENT}
     env = variables_of(config)
     # Arguments and variables may contain paths, as in `--config=/tmp/a` or `/tmp/a:/tmp/b`.
-    possible_paths = [
-        part for text in (*config["command"], *env.values()) for part in text.replace("=", ":").split(":")
-    ]
+    words = [word for command in commands_of(config) for word in command]
+    possible_paths = [part for text in (*words, *env.values()) for part in text.replace("=", ":").split(":")]
     installed = (
         program,
         os.path.realpath(program),
@@ -161,6 +168,16 @@ def template_for(program: str, config: Mapping[str, Any], python: PythonStart | 
         unshared=shared.unshared if shared else (),
         measured_packages=measured_coverage.measured_packages(),
         working_directory=directory if directory and not config.get("start_in_home") else HOME,
+    )
+
+
+def command_server(port: int, commands: Mapping[str, Sequence[str]], env: Mapping[str, str]) -> Sidecar:
+    """Describe the process that runs `commands` on request, with the environment `env`."""
+    # The server itself does not get `env`, whose PYTHONPATH could shadow the standard library.
+    settings = json.dumps({"port": port, "commands": commands, "env": env})
+    return Sidecar(
+        command=(this_python(), "-S", "-P", own_package.COMMAND_SERVER),
+        env={**installation_variables(), **_ENVIRONMENT, SETTINGS_VARIABLE: settings},
     )
 
 

@@ -55,6 +55,7 @@ from simharness.support.run_context.process_snapshots import NO_SNAPSHOTS, curre
 from simharness.support.run_context.recording import current_recording
 
 _FORBIDDEN_TARGETS: Final = ("/proc/", "/sys/", "/dev/")
+_PORTS: Final = range(1, 65_536)
 _SHELLS: Final = ("sh", "bash", "dash", "env")
 
 
@@ -63,6 +64,10 @@ class ExecutableConfig(ProcessConfig):
 
     command: list[str] = msgspec.field(default_factory=list)
     """The program and its arguments. It is required."""
+    commands: dict[str, list[str]] | None = None
+    """Other programs, by name. The request `POST /NAME` to `command_port` runs one beside `command`."""
+    command_port: int | None = None
+    """The TCP port of the command server. It is required with `commands`."""
     files: dict[str, str] = msgspec.field(default_factory=dict)
     """The initial contents of the disk: each path of the peer, with a real file or directory, or "" for an empty directory."""
     setup: list[list[str]] = msgspec.field(default_factory=list)
@@ -94,16 +99,33 @@ class _Peer:
             )
 
 
-def _build_boot_request(context: HostContext, words: Sequence[str], image: Image, peers: tuple[str, ...]) -> Boot:
-    """Build the request that starts the command `words`. The caller fills in the disk, the seed and the times."""
-    config = context.config
-    name = context.host_id
-    program = command.find_program(words[0], config)
+def _resolve_command(context: HostContext, words: Sequence[str]) -> tuple[str, ...]:
+    """Return a command's argv, which begins with the absolute path of its program."""
+    program = command.find_program(words[0], context.config)
     if program is None:
         raise UnavailableError(
             f"the command {words[0]!r} of {context.host_id} is not installed. Install it, or give its full path"
         )
-    arguments = command.arguments_of(program, words, config)
+    return command.arguments_of(program, words, context.config)
+
+
+def _with_command_server(context: HostContext, boot: Boot) -> Boot:
+    """Add the server for the setting `commands`, if the peer has any."""
+    commands = context.config.get("commands")
+    if not commands:
+        return boot
+    # Saved scenario files sort the names. Use the same order, so that a replay is the same run.
+    resolved = {name: _resolve_command(context, commands[name]) for name in sorted(commands)}
+    server = command.command_server(context.config["command_port"], resolved, boot.env)
+    return msgspec.structs.replace(boot, sidecar=server)
+
+
+def _build_boot_request(context: HostContext, words: Sequence[str], image: Image, peers: tuple[str, ...]) -> Boot:
+    """Build the request that starts the command `words`. The caller fills in the disk, the seed and the times."""
+    config = context.config
+    name = context.host_id
+    arguments = _resolve_command(context, words)
+    program = arguments[0]
     python = python_command.parse(arguments)
     return Boot(
         disk=0,
@@ -141,7 +163,8 @@ class ExecutableHost(ProcessHost):
         self._traces_calls = traces_calls
         self._start_cost = StartCost()
         peer_ids = tuple([other.id for other in context.peers])
-        self._boot_request = _build_boot_request(context, context.config["command"], peer.image, peer_ids)
+        boot = _build_boot_request(context, context.config["command"], peer.image, peer_ids)
+        self._boot_request = _with_command_server(context, boot)
 
     def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
         cut = self._power_cut
@@ -304,12 +327,8 @@ class ExecutableKind(ProcessKind):
 
     @staticmethod
     def may_run_python(config: Mapping[str, Any]) -> bool:
-        """Return whether a peer's command is our Python, a script for our Python, or a shell that might start it."""
-        program = command.find_program(config["command"][0], config)
-        if program is None:  # the run will report the missing program
-            return True
-        is_python = is_this_python(program) or python_command.parse([program]) is not None
-        return is_python or Path(program).name in _SHELLS or program.endswith(".sh")
+        """Return whether any command of a peer may run our Python."""
+        return any(_may_run_python(words[0], config) for words in command.commands_of(config))
 
     def end_run(self, disk: Disk) -> None:
         """Forget a peer, and close the connection after the run's last peer.
@@ -322,14 +341,26 @@ class ExecutableKind(ProcessKind):
             super().end_run(disk)
 
 
+def _may_run_python(name: str, config: Mapping[str, Any]) -> bool:
+    """Return whether a program is our Python, a script for our Python, or a shell that might start it."""
+    program = command.find_program(name, config)
+    if program is None:  # the run will report the missing program
+        return True
+    is_python = is_this_python(program) or python_command.parse([program]) is not None
+    return is_python or Path(program).name in _SHELLS or program.endswith(".sh")
+
+
 def _command_errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     commands = {
         "command": config["command"],
         **{f"setup[{index}]": words for index, words in enumerate(config["setup"])},
+        **{f"commands.{name}": words for name, words in (config.get("commands") or {}).items()},
     }
     for field, words in commands.items():
         if not words or not words[0] or any("\0" in word for word in words):
             yield field, 'must name a program and its arguments, as in ["redis-server", "--port", "6379"]'
+    if config.get("commands") and config.get("command_port") not in _PORTS:
+        yield "command_port", "must be the TCP port at which the peer serves its `commands`"
     if not 0 <= (config.get("base_steps") or 0) <= len(config["setup"]):
         yield "base_steps", "must be between 0 and the number of commands in `setup`"
 

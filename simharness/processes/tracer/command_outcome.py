@@ -9,6 +9,8 @@ The *command* is the peer's first process, `main`, with all its descendants. The
 - A non-zero status is a failure, unless the scenario's signal killed the command, a Python process
   exited in its handler for that signal, or Python has already reported the error. Other processes
   fail the run by their status only if they crash, as with SIGSEGV.
+- A *sidecar*, such as the command server, is a helper process beside the command. It and its
+  descendants are not part of the command: they get no stop signal, and are killed when it ends.
 """
 
 import os
@@ -48,6 +50,7 @@ class CommandOutcome:
         self._machine = machine
         self.main: Process | None = None
         """The first process, while it is alive."""
+        self.sidecar: Process | None = None
         self.sent_signal = 0
         """The last signal that the scenario sent, or 0."""
         self.has_lost_child = False
@@ -62,9 +65,18 @@ class CommandOutcome:
         self._exiting_in_handler: list[Process] = []
         """The processes that have begun to exit in their handler of the stop signal."""
 
-    def is_first_process(self, thread: Thread) -> bool:
-        """Request: return whether this is the machine's main process, which has no parent to judge it."""
-        return thread.process is self.main
+    def detach_sidecar(self, _thread: Thread, pid: int) -> None:
+        """Request: the first process has started the sidecar, which the program must not see as its child."""
+        sidecar = self.sidecar = self._machine.processes.process(pid)
+        sidecar.parent = None
+        sidecar.belongs_to_sidecar = True
+        sidecar.stalls_itself = True  # it is not code under test, so it never stalls
+
+    def is_top_level(self, thread: Thread) -> bool:
+        """Request: return whether we started this process, so that no parent under test judges it."""
+        process = thread.process
+        is_child_of_sidecar = self.sidecar is not None and process.parent is self.sidecar
+        return process is self.main or is_child_of_sidecar
 
     def explain_end(self, thread: Thread) -> None:
         """Request: the process has reported its fatal error, so exit status 1 is not a second failure."""
@@ -78,16 +90,20 @@ class CommandOutcome:
         """Request: the process is exiting in its handler for the stop signal."""
         self._exiting_in_handler.append(thread.process)
 
+    def processes(self) -> list[Process]:
+        """Return the live processes of the command."""
+        return [process for process in self._machine.processes.alive if not process.belongs_to_sidecar]
+
     def is_running(self) -> bool:
         """Return whether the command has yet to end."""
-        return bool(self._machine.processes.alive) and not self._has_stopped
+        return bool(self.processes()) and not self._has_stopped
 
     def process_ended(self, process: Process, status: int) -> None:
         """Record a failure if any process has crashed, or if the command has ended with an error."""
         fatal_signal = os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
         exit_code = os.WEXITSTATUS(status)
         # Death by a signal does not count: a script may `kill` its server and exit before the server.
-        is_last_to_exit = not fatal_signal and not self._machine.processes.alive
+        is_last_to_exit = not (fatal_signal or process.belongs_to_sidecar or self.processes())
         is_undecided = self.status == 0 and not self._has_stopped
         decides_result = process is self.main or (is_last_to_exit and is_undecided)
         if decides_result:

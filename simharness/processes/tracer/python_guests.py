@@ -94,7 +94,8 @@ class PythonGuests:
             self.inspections.thread_states,
             self.inspections.has_timers,
             self.inspections.inspected,
-            outcome.is_first_process,
+            outcome.detach_sidecar,
+            outcome.is_top_level,
             outcome.explain_end,
             outcome.exit_after_bug,
             outcome.exit_in_handler,
@@ -195,7 +196,7 @@ class PythonGuests:
         """Report a Python process that is past its start, and has not loaded the code of `tracer/guest/`."""
         start = self._machine.start
         is_wanted = start.template.measured_packages is not None and start.site_hook is not None  # not in a template
-        if is_wanted and process.is_python and not process.is_warm:
+        if is_wanted and process.is_python and not process.is_warm and process is not self._machine.outcome.sidecar:
             self._shared.unmeasured.append(process.name)
 
     # --- the inputs of a cached `setup` step (`shared/input_recorder.py`) -------------------------------------------------
@@ -225,7 +226,9 @@ def _describe_start(thread: Thread) -> dict[str, Any]:
     fields = {name: getattr(start, name) for name in names}
     fields["working_directory"] = start.template.working_directory
     template_fields = {name: getattr(start.template, name) for name in ("imports", "settings_variables")}
-    return {**fields, **template_fields, "python": msgspec.to_builtins(start.python)}
+    fields["python"] = msgspec.to_builtins(start.python)
+    fields["sidecar"] = msgspec.to_builtins(start.sidecar)
+    return fields | template_fields
 
 
 @handles("request")

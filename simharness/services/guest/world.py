@@ -18,6 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from enum import Enum, auto
 from functools import partial
 from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction, isroutine
+from subprocess import CalledProcessError, CompletedProcess
 from types import AsyncGeneratorType, GeneratorType, TracebackType
 from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, TypeVar
 
@@ -36,6 +37,7 @@ from simharness.services.guest.asserting import only_asserts
 from simharness.services.guest.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.guest.rejections import raise_first
+from simharness.services.shared.commands import COMMAND_PORT
 from simharness.services.shared.world_requests import (
     DEFAULT_FAULTS,
     FAULTS,
@@ -150,6 +152,14 @@ def _record_poll(outcome: object) -> None:
     """Report an error in an `eventually` condition. It is tolerated, since the condition must still succeed."""
     if isinstance(outcome, Exception) and not isinstance(outcome, AssertionError):
         Failures.of_process.add_handled_error(outcome, Excuse.RETRIED)
+
+
+def _accepts_commands(peer: str) -> bool:
+    try:
+        socket.create_connection((peer, COMMAND_PORT), timeout=1).close()
+    except OSError:
+        return False
+    return True
 
 
 def _refuse_generator(function: Callable[..., Any]) -> None:
@@ -299,6 +309,41 @@ class World:
         if any(map(is_pending, results)) and all(map(isawaitable, results)):
             return gather_all(results)  # for example, from a lambda that calls an async function
         return results
+
+    def run(self, name: str, *extra_words: str, check: bool = True) -> CompletedProcess[str]:
+        """Run one of a service's `commands` on its machine, wait for its end, and return its status and output.
+
+        In a `check_consistency` block, a command is raced and crashed like a request.
+
+        Args:
+            name: A key of `sim.service(commands=...)`. With replicas, the command runs on one of them.
+            extra_words: Arguments to append to the command.
+            check: Whether a nonzero exit status raises an error. An unhandled Python exception fails the test in any case.
+
+        Raises:
+            CalledProcessError: If the command fails, and `check` is true.
+            OSError: If the service is unreachable, or goes down meanwhile.
+            InputError: If the name is unknown.
+
+        Example:
+            >>> jobs = sim.system(cron=sim.service(commands={"greet": "echo hello"}))
+            >>> @sim.test(jobs)
+            ... def test_greeting(world):
+            ...     assert world.run("greet", "world").stdout == "hello world\\n"
+        """
+        from simharness.services.guest.command_client import run_command  # noqa: PLC0415  # `http.client` is slow to import
+
+        service = self._system.service_with_command(name)
+        for word in extra_words:
+            if not isinstance(word, str) or "\0" in word:
+                raise ArgumentError(f"world.run({name!r})", f"each argument must be a string without NUL, not {word!r}")
+        result = run_command(service, name, extra_words)
+        if check and result.returncode != 0:
+            error = CalledProcessError(result.returncode, result.args, result.stdout, result.stderr)
+            if last_lines := (result.stdout + result.stderr).splitlines()[-_OUTPUT_LINES_IN_ERROR:]:
+                error.add_note("\n  ".join(["Its last output:", *last_lines]))
+            raise error
+        return result
 
     # --- faults ----------------------------------------------------------------------------------------------------
 
@@ -660,16 +705,21 @@ class World:
 
     def _why_not_ready(self, peer: str, *, is_late: bool) -> str | None:
         """Return why a peer is not ready yet, or None if it is. Raise if it has ended for good."""
-        ready = self._system.by_peer[peer].ready
+        service = self._system.by_peer[peer]
+        ready = service.ready
         text = ready.text if isinstance(ready, ReadyLine) else ready
         status = call(GetStatus(peer, text if isinstance(text, str) else ""), ReplicaStatus)
         may_exit = ready is None or (isinstance(text, str) and status.has_printed)  # a job, such as a migration
+        if status.state is ReplicaState.EXITED and service.commands:
+            self._raise_not_ready(peer, "has ended, so it cannot run its `commands`. Move its main command to `setup`")
         if status.state is ReplicaState.FAILED or (status.state is ReplicaState.EXITED and not may_exit):
             self._raise_not_ready(peer, "has ended")
         if status.state in (ReplicaState.WAITING, ReplicaState.DOWN):
             return "it is not running"
         if status.state is ReplicaState.STOPPING:
             return "it has got its stop signal, and has not ended"
+        if service.commands and not _accepts_commands(peer):
+            return "its command server does not answer"
 
         if isinstance(ready, ReadyLine):
             return self._why_preset_not_ready(peer, ready, has_printed=status.has_printed, is_late=is_late)

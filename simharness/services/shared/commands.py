@@ -8,3 +8,9 @@ from typing import Final
 
 # Below the ephemeral ports, and not the default of a well-known server.
 COMMAND_PORT: Final = 29170
+
+
+def command_name(request: bytes) -> str:
+    """Return the name of the command that an HTTP request to `COMMAND_PORT` runs."""
+    _method, path, _rest = request.split(b" ", 2)
+    return path.decode("latin-1").removeprefix("/")

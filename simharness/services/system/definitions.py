@@ -44,6 +44,9 @@ _NEEDS_SHELL: Final = re.compile(
     r"|(?:^|[;&]|=\S* ) *(?:\.|cd|export|set|unset|umask|ulimit) [^;&]*$"
 )
 """Matches shell control flow, or a builtin as the last command."""
+_COMMAND_NAME: Final = re.compile(r"\w[\w.:-]*", re.ASCII)
+_IDLE_COMMAND: Final = ("sleep", "infinity")
+"""The main command of a service that has only `commands`. It keeps the machine up until the stop signal."""
 _PORTS: Final = range(1, 65_536)
 _RESTART_POLICIES: Final = get_args(RestartPolicy)
 
@@ -71,6 +74,7 @@ class Service:
     """
 
     command: tuple[str, ...] | Callable[[str, Sequence[str]], CommandLine]
+    commands: Mapping[str, tuple[str, ...]]
     env: Mapping[str, str]
     env_file: str | None
     setup: tuple[tuple[str, ...], ...]
@@ -133,6 +137,22 @@ class ServiceSystem:
         """The service of each peer."""
         return {peer: service for name, service in self.services.items() for peer in self.peers(name)}
 
+    def service_with_command(self, name: str) -> str:
+        """Return the name of the service that has this entry in its `commands`.
+
+        :meta private:
+        """
+        owners = {command: owner for owner, service in self.services.items() for command in service.commands}
+        if name in owners:
+            return owners[name]
+        if owners:
+            rule = f"no such command; choose from {', '.join(owners)}. Pass each argument as another string"
+        else:
+            rule = (
+                'no service has commands. Declare one, as in `sim.service(..., commands={"renew": "python renew.py"})`'
+            )
+        raise ArgumentError(f"world.run({name!r})", rule)
+
     def outline(self) -> dict[str, str]:
         """Return the options that the test peer reads from its own import of the module, such as `api.replicas`.
 
@@ -143,6 +163,9 @@ class ServiceSystem:
             for name, service in self.services.items()
             for option in ("replicas", "ready", "ready_seconds", "after", "faults")
         }
+        for name, service in self.services.items():
+            if service.commands:
+                options[f"{name}.commands"] = sorted(service.commands)
         options["prepare"] = self.prepare
         return {option: "a function" if callable(value) else repr(value) for option, value in options.items()}
 
@@ -200,8 +223,9 @@ class ServiceTest:
 
 
 def service(
-    command: CommandLine | Callable[[str, Sequence[str]], CommandLine],
+    command: CommandLine | Callable[[str, Sequence[str]], CommandLine] | None = None,
     *,
+    commands: Mapping[str, CommandLine] | None = None,
     ready: Ready = None,
     after: str | Sequence[str] = (),
     ports: Sequence[int] = (),
@@ -222,7 +246,8 @@ def service(
 
     Args:
         command: A string, an argument list or a function. A string with shell syntax, such as `$PEER` or `&&`, runs in a shell.
-            A function takes the replica's name and all replica names, and returns the command.
+            A function takes the replica's name and all replica names, and returns the command. Omit it if there are only `commands`.
+        commands: Commands that `World.run` starts on the service's machine, such as a cron job, by name. Requires Linux.
         ready: A TCP port to wait for, a string to expect in the output, or a predicate that takes the host name.
             With None, the service is ready once it has started.
         after: The services that must be ready before this one starts.
@@ -267,8 +292,12 @@ def service(
     _require(isinstance(file_faults, bool), "file_faults", "True or False")
     for name in settings:
         _check_setting_name(name)
+    if command is None:
+        _require(commands, "command", 'a command, such as "python -m shop.api", unless the service has `commands`')
+        command = _IDLE_COMMAND
     return Service(
         command=command if callable(command) else service_words(command),
+        commands=_normalize_commands(commands),
         env=_normalize_env(env),
         env_file=None if env_file is None else str(env_file),
         setup=tuple([words_of(line, "setup") for line in as_tuple(setup, "setup")]),
@@ -348,7 +377,7 @@ def system(
         services: The results of `service`, or of a preset such as `postgres`. A library test has none.
 
     Raises:
-        InputError: If a name is invalid or unknown, if `after` has a cycle, or if one of `ports` belongs to two peers.
+        InputError: If a name is invalid or unknown, if `after` has a cycle, or if a port or a command name is used twice.
 
     Example:
         >>> shop = sim.system(
@@ -388,6 +417,7 @@ def system(
                 "sim.system",
             )
     _check_ports(services)
+    _check_command_names(services)
     try:
         TopologicalSorter({name: value.after for name, value in services.items()}).prepare()
     except CycleError as error:
@@ -413,6 +443,16 @@ def _check_ports(services: Mapping[str, Service]) -> None:
                 rule = f"{owners[port]} and {peer} both publish port {port}. Only one peer can use each localhost port"
                 raise ArgumentError(f"sim.system({name}.ports)", rule)
             owners[port] = peer
+
+
+def _check_command_names(services: Mapping[str, Service]) -> None:
+    owners: dict[str, str] = {}
+    for name, value in services.items():
+        for command in value.commands:
+            if command in owners:
+                rule = f"{owners[command]} also has a command {command!r}. Rename one, so that `world.run` can tell them apart"
+                raise ArgumentError(f"sim.system({name}.commands)", rule)
+            owners[command] = name
 
 
 def _test_peer(settings: Mapping[str, Any]) -> Service:
@@ -442,12 +482,12 @@ def words_of(command: CommandLine, field: str = "command") -> tuple[str, ...]:
     return tuple(map(str, command))
 
 
-def service_words(command: CommandLine) -> tuple[str, ...]:
+def service_words(command: CommandLine, field: str = "command") -> tuple[str, ...]:
     """Like `words_of`, but make an added shell `exec` its last command where that is safe.
 
     Otherwise the stop signal would kill the shell, and the service's shutdown code would never run.
     """
-    words = words_of(command)
+    words = words_of(command, field)
     if words != ("sh", "-c", command):
         return words  # we added no shell
     script = words[-1].strip()
@@ -462,6 +502,16 @@ def as_tuple(value: Any, field: str, function: str = "sim.service") -> tuple[Any
     """Normalize an option that takes either one string or a list."""
     _require(isinstance(value, str | list | tuple), field, "a text or a list", function)
     return (value,) if isinstance(value, str) else tuple(value)
+
+
+def _normalize_commands(commands: Mapping[str, CommandLine] | None) -> dict[str, tuple[str, ...]]:
+    if commands is None:
+        return {}
+    _require(isinstance(commands, Mapping), "commands", 'a dictionary, such as {"renew": "python manage.py renew"}')
+    for name in commands:
+        is_valid_name = isinstance(name, str) and _COMMAND_NAME.fullmatch(name)
+        _require(is_valid_name, "commands", f"named with letters, digits and `_.:-`, not {name!r}")
+    return {name: service_words(line, f"commands.{name}") for name, line in commands.items()}
 
 
 def _normalize_env(env: Env | None) -> dict[str, str]:

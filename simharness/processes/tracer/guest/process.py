@@ -172,7 +172,7 @@ class PythonProcess:
         # does not involve the project's code. Workers of `multiprocessing` also use `-c`, but are not
         # probes.
         is_inline = sys.argv[0] == "-c" and "from multiprocessing" not in sys.orig_argv[-len(sys.argv)]
-        is_probe = is_inline and not request("is_first_process")
+        is_probe = is_inline and not request("is_top_level")
 
         def report_last_error() -> None:
             error = getattr(sys, "last_value", None)

@@ -67,6 +67,9 @@ def enter_machine() -> Any:
         reopened = os.open(f"/dev/fd/{descriptor}", os.O_WRONLY if descriptor else os.O_RDONLY)
         os.dup2(reopened, descriptor)
         os.close(reopened)
+    if start["sidecar"]:
+        _tag, command, env = start["sidecar"]  # a serialised `Sidecar`
+        request("detach_sidecar", os.posix_spawn(command[0], command, env, setsid=True))
     return start
 
 

@@ -116,6 +116,13 @@ class Image(_Message, frozen=True):
     """For a result of `setup`, the real file with modes, mtimes and hard links. See `PeerDisk.save`."""
 
 
+class Sidecar(_Message, frozen=True):
+    """A helper process that starts beside a machine's first process. See `command_outcome.py`."""
+
+    command: tuple[str, ...]
+    env: dict[str, str]
+
+
 class Boot(_Message, frozen=True):
     """Starts the first process of a machine."""
 
@@ -158,6 +165,7 @@ class Boot(_Message, frozen=True):
     """The real directory whose changes go to the disk, if there is one."""
     records_inputs: bool = False
     """Whether `AskPaths` gets `Reply.inputs`."""
+    sidecar: Sidecar | None = None
 
 
 class Turn(_Message, frozen=True):
