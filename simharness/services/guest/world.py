@@ -154,14 +154,6 @@ def _record_poll(outcome: object) -> None:
         Failures.of_process.add_handled_error(outcome, Excuse.RETRIED)
 
 
-def _accepts_commands(peer: str) -> bool:
-    try:
-        socket.create_connection((peer, COMMAND_PORT), timeout=1).close()
-    except OSError:
-        return False
-    return True
-
-
 def _refuse_generator(function: Callable[..., Any]) -> None:
     if isgeneratorfunction(function) or isasyncgenfunction(function):
         raise TypeError(f"{getattr(function, '__name__', function)} yields, so a call does not run it")
@@ -329,7 +321,7 @@ class World:
             >>> jobs = sim.system(cron=sim.service(commands={"greet": "echo hello"}))
             >>> @sim.test(jobs)
             ... def test_greeting(world):
-            ...     assert world.run("greet", "world").stdout == "hello world\\n"
+            ...     assert world.run("greet", "world").stdout.strip() == "hello world"
         """
         from simharness.services.guest.command_client import run_command  # noqa: PLC0415  # `http.client` is slow to import
 
@@ -695,7 +687,7 @@ class World:
             service = self._system.by_peer[peer]
             pauses = growing_pauses(service.ready_seconds, _extra_seconds, first=0.005)
             probe_after = min(_QUIET_SECONDS, service.ready_seconds / 2)
-            while reason := self._why_not_ready(peer, is_late=waited >= probe_after):
+            while reason := self._why_not_ready(peer, is_late=waited >= probe_after) or self._why_no_commands(peer):
                 pause = next(pauses, None)
                 if pause is None:
                     self._raise_not_ready(peer, f"is not ready after {service.ready_seconds} s: {reason}")
@@ -705,21 +697,16 @@ class World:
 
     def _why_not_ready(self, peer: str, *, is_late: bool) -> str | None:
         """Return why a peer is not ready yet, or None if it is. Raise if it has ended for good."""
-        service = self._system.by_peer[peer]
-        ready = service.ready
+        ready = self._system.by_peer[peer].ready
         text = ready.text if isinstance(ready, ReadyLine) else ready
         status = call(GetStatus(peer, text if isinstance(text, str) else ""), ReplicaStatus)
         may_exit = ready is None or (isinstance(text, str) and status.has_printed)  # a job, such as a migration
-        if status.state is ReplicaState.EXITED and service.commands:
-            self._raise_not_ready(peer, "has ended, so it cannot run its `commands`. Move its main command to `setup`")
         if status.state is ReplicaState.FAILED or (status.state is ReplicaState.EXITED and not may_exit):
             self._raise_not_ready(peer, "has ended")
         if status.state in (ReplicaState.WAITING, ReplicaState.DOWN):
             return "it is not running"
         if status.state is ReplicaState.STOPPING:
             return "it has got its stop signal, and has not ended"
-        if service.commands and not _accepts_commands(peer):
-            return "its command server does not answer"
 
         if isinstance(ready, ReadyLine):
             return self._why_preset_not_ready(peer, ready, has_printed=status.has_printed, is_late=is_late)
@@ -733,6 +720,18 @@ class World:
         except Exception as error:  # noqa: BLE001  # a user's function may raise anything
             hint = f". Does it listen on 0.0.0.0:{ready}?" if isinstance(ready, int) else ""
             return f"{type(error).__name__}: {error}{hint}"
+        return None
+
+    def _why_no_commands(self, peer: str) -> str | None:
+        """Return why a peer cannot run its `commands` yet, or None if it can or has none."""
+        if not self._system.by_peer[peer].commands:
+            return None
+        if call(GetStatus(peer, ""), ReplicaStatus).state is ReplicaState.EXITED:
+            self._raise_not_ready(peer, "has ended, so it cannot run its `commands`. Move its main command to `setup`")
+        try:
+            socket.create_connection((peer, COMMAND_PORT), timeout=1).close()
+        except OSError as error:
+            return f"its command server does not answer: {error}"
         return None
 
     def _why_preset_not_ready(self, peer: str, ready: ReadyLine, *, has_printed: bool, is_late: bool) -> str | None:

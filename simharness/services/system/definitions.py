@@ -246,7 +246,8 @@ def service(
 
     Args:
         command: A string, an argument list or a function. A string with shell syntax, such as `$PEER` or `&&`, runs in a shell.
-            A function takes the replica's name and all replica names, and returns the command. Omit it if there are only `commands`.
+            A function takes the replica's name and all replica names, and returns the command.
+            Omit it if the service has only `commands`.
         commands: Commands that `World.run` starts on the service's machine, such as a cron job, by name. Requires Linux.
         ready: A TCP port to wait for, a string to expect in the output, or a predicate that takes the host name.
             With None, the service is ready once it has started.

@@ -34,7 +34,7 @@ def returns_status_and_output(world):
     assert (result.returncode, result.stdout, result.stderr) == (3, "out\n", "err")
     assert world.logs("cron")[1:] == ["out", "err"]
     assert world.run("shell", "kill -9 $$", check=False).returncode == -9
-    assert len(world.run("shell", "sleep 100; head -c 200000 /dev/zero | tr '\\0' '\\n' | tr '\\n' x").stdout) == 200000
+    assert len(world.run("shell", "sleep 100; printf %70000s x").stdout) == 70_000, "more than a pipe holds"
     with pytest.raises(CalledProcessError) as failed:
         world.run("shell", "echo locked; false")
     assert failed.value.__notes__ == ["Its last output:\n  locked"]
