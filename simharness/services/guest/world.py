@@ -154,6 +154,10 @@ def _record_poll(outcome: object) -> None:
         Failures.of_process.add_handled_error(outcome, Excuse.RETRIED)
 
 
+def _is_valid_argument(word: object) -> bool:
+    return isinstance(word, str) and "\0" not in word
+
+
 def _refuse_generator(function: Callable[..., Any]) -> None:
     if isgeneratorfunction(function) or isasyncgenfunction(function):
         raise TypeError(f"{getattr(function, '__name__', function)} yields, so a call does not run it")
@@ -327,7 +331,7 @@ class World:
 
         service = self._system.service_with_command(name)
         for word in extra_words:
-            if not isinstance(word, str) or "\0" in word:
+            if not _is_valid_argument(word):
                 raise ArgumentError(f"world.run({name!r})", f"each argument must be a string without NUL, not {word!r}")
         result = run_command(service, name, extra_words)
         if check and result.returncode != 0:

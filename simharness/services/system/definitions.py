@@ -510,7 +510,7 @@ def _normalize_commands(commands: Mapping[str, CommandLine] | None) -> dict[str,
         return {}
     _require(isinstance(commands, Mapping), "commands", 'a dictionary, such as {"renew": "python manage.py renew"}')
     for name in commands:
-        is_valid_name = isinstance(name, str) and _COMMAND_NAME.fullmatch(name)
+        is_valid_name = type(name) is str and _COMMAND_NAME.fullmatch(name)
         _require(is_valid_name, "commands", f"named with letters, digits and `_.:-`, not {name!r}")
     return {name: service_words(line, f"commands.{name}") for name, line in commands.items()}
 
