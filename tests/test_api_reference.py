@@ -114,9 +114,11 @@ def test_an_example_works(name: str, project: Path) -> None:
 
 @pytest.mark.slow
 def test_the_examples_of_service_tests_pass(project: Path) -> None:
-    """Each runs once, with real services. The examples of the methods of `World` form one test function, but for one."""
+    """Each runs once, with real services. The examples of the methods of `World` form one test function, but for two."""
     alone = "World.check_consistency"  # it allows no other block in its test
-    body = indent("".join(code(DOCSTRINGS[name]) for name in IN_A_SERVICE_TEST if name != alone), "    ")
+    with_own_system = "World.run"
+    combined = [name for name in IN_A_SERVICE_TEST if name not in (alone, with_own_system)]
+    body = indent("".join(code(DOCSTRINGS[name]) for name in combined), "    ")
     head = "import simharness as sim\nfrom hypothesis import strategies as st\n"
     files = {
         "world_example.py": f"{head}{code(DOCSTRINGS['World'])}@sim.test(web)\ndef test_methods(world):\n{body}",
@@ -124,6 +126,7 @@ def test_the_examples_of_service_tests_pass(project: Path) -> None:
     }
     if not what_is_missing((), ()):
         files["check_example.py"] = files["world_example.py"].replace(body, indent(code(DOCSTRINGS[alone]), "    "))
+        files["run_example.py"] = head + code(DOCSTRINGS[with_own_system])
     for file, text in files.items():
         project.joinpath(file).write_text(text, "utf-8")
         for function in findall(r"def (test_\w+)", text):
