@@ -96,13 +96,16 @@ def repeat_rejection(name: str, event: Mapping[str, Any]) -> str:
 def goals_of_check(findings: CheckFindings, planned: PlannedExample) -> Goals:
     """Map the goals of a consistency check to whether this example reached them.
 
-    Each server must handle two requests at once, a request must change the state, and the check
-    must run a *trial*: an example in which requests race or suffer a fault.
+    Each server must handle two requests at once, each request that should write must do so, and
+    the check must run a *trial*: an example in which requests race or suffer a fault.
     """
     goals = {Goal(GoalKind.OVERLAP, server): overlaps for server, overlaps in findings.overlaps.items()}
-    goals[Goal(GoalKind.STATE)] = findings.changes_state
-    if planned.consistency or all(goals.values()):
-        goals[Goal(GoalKind.TRIAL)] = planned.consistency is not None
+    goals |= {Goal(GoalKind.REQUEST, request): False for request in findings.without_effect}
+    trial = planned.consistency
+    if trial is not None or not findings.trials:  # only its trials show what the requests of a baseline change
+        goals[Goal(GoalKind.STATE)] = findings.changes_state
+    if trial is not None or findings.trials:
+        goals[Goal(GoalKind.TRIAL)] = trial is not None and (trial.is_race or trial.fault is not None)
     return goals
 
 

@@ -40,8 +40,11 @@ from simharness.support.run_context.process_snapshots import ProcessSnapshotUse,
 
 MAX_STARTS: Final = 2
 """The limit on snapshots of starts. Each holds the memory of all services, and a search uses one at a time."""
-MAX_SNAPSHOTS: Final = 4
-"""The limit on later snapshots. It is separate so that they cannot evict the far more valuable starts."""
+MAX_SNAPSHOTS: Final = 12
+"""The limit on later snapshots, of which a consistency check wants one for each request.
+
+The limit is separate so that they cannot evict the far more valuable starts.
+"""
 MAX_RECORDS: Final = 8
 MIN_CALLS: Final = 2_000
 """A catch-up with fewer system calls is cheaper than a snapshot and a branch."""
@@ -207,14 +210,17 @@ class CachedRun(ColdRun):
                 self._use.not_copied = f"the start sends more than {sent_mib} MiB"
             return self._send(message)
         if self._take_end_of_start():
-            self._try_snapshot(is_start=True)
+            self._try_snapshot(is_start=True, is_wanted=True)
+        if self._use.is_snapshot_wanted:
+            self._use.is_snapshot_wanted = False
+            self._try_snapshot(is_wanted=True)
         if (step := self._follow_records(message)) is not None:
             return step.recorded_reply()
         if isinstance(message, Stop) and self._executed < len(self._steps):
             # The reply to `Stop` is known, so defer the request. A run ended by Ctrl-C then needs no catch-up.
             self._append(_Step(message, Reply()))
             return Reply()
-        self._try_snapshot(is_start=False)
+        self._try_snapshot()
         self._catch_up(len(self._steps))
         reply = self._send(message)
         if not is_fatal(reply):  # a fatal reply may depend on wall time, so it must not be replayed
@@ -257,18 +263,18 @@ class CachedRun(ColdRun):
                 self._use.is_reused = True
         return self._steps[-1]
 
-    def _try_snapshot(self, *, is_start: bool) -> None:
-        """Try to take a snapshot, at the end of the start or where the run departs from the records."""
+    def _try_snapshot(self, *, is_start: bool = False, is_wanted: bool = False) -> None:
+        """Try to take a snapshot, where the engine wants one or where the run departs from the records."""
         wanted_at = self._turn_start(len(self._steps))
-        # Processes cannot be rewound. Except at the start, a snapshot must also save some catching up.
-        earliest = self._executed if is_start else self._executed + 1
+        # Processes cannot be rewound. Unless it is wanted, a snapshot must also save some catching up.
+        earliest = self._executed if is_wanted else self._executed + 1
         if wanted_at == 0 or wanted_at < earliest:
             return
         last_step = self._steps[wanted_at - 1]
         if last_step.refusals >= len(_STEPS_BACK):
             return
         position = self._turn_start(wanted_at - _STEPS_BACK[last_step.refusals])
-        if not self._is_worth_snapshot(position, is_start=is_start):
+        if not self._is_worth_snapshot(position, is_wanted=is_wanted):
             return
         refusal = self._take_snapshot(position, is_start=is_start)
         if refusal is not None:
@@ -279,12 +285,12 @@ class CachedRun(ColdRun):
     def _base_and_ancestors(self) -> list[_SnapshotRecord]:
         return [] if self._base is None else [self._base, *self._base.ancestors]
 
-    def _is_worth_snapshot(self, position: int, *, is_start: bool) -> bool:
+    def _is_worth_snapshot(self, position: int, *, is_wanted: bool) -> bool:
         """Tell whether a snapshot after `position` steps is possible, and would save later runs enough work."""
         base_position = 0 if self._base is None else len(self._base.steps)
         if position < self._executed or position == base_position:
             return False
-        if is_start:
+        if is_wanted:
             return True
         saved_calls = sum(step.calls for step in self._steps[self._executed : position])
         return saved_calls >= MIN_CALLS and len(self._base_and_ancestors()) <= MAX_SNAPSHOTS

@@ -48,5 +48,12 @@ class StatementSites:
             effect = min(effect, RequestEffect.READ)
         site = Site(service=self._service, type="statement", other=self._service, summary=intent.summary)
         return Interaction(
-            site=site, peer=self._peer, other_peer=self._peer, connection=connection, effect=effect, text=statement.text
+            site=site,
+            peer=self._peer,
+            other_peer=self._peer,
+            connection=connection,
+            effect=effect,
+            text=statement.text,
+            tables=intent.tables,
+            is_uncommitted=intent.is_uncommitted and statement.is_in_transaction,
         )

@@ -55,6 +55,10 @@ class Intent(NamedTuple):
 
     For example, `SELECT id, claim(id) FROM jobs` may write, but its summary `SELECT jobs` is a read.
     """
+    tables: tuple[str, ...] = ()
+    """The tables that an SQL statement names."""
+    is_uncommitted: bool = False
+    """Whether an SQL statement runs inside a transaction that it does not end."""
 
     @property
     def precedence(self) -> RequestEffect:
@@ -116,4 +120,11 @@ class WireProtocol(NamedTuple):
 def combined(intents: Sequence[Intent]) -> Intent:
     """Return the intent of several requests. The last one with the highest precedence gives the summary."""
     named = max(reversed(intents), key=lambda intent: intent.precedence)
-    return Intent(named.summary, max(intent.effect for intent in intents), named.precedence)
+    writes = [intent for intent in intents if intent.effect.can_write]
+    return Intent(
+        named.summary,
+        max(intent.effect for intent in intents),
+        named.precedence,
+        tables=tuple(dict.fromkeys(table for intent in intents for table in intent.tables)),
+        is_uncommitted=all(intent.is_uncommitted for intent in writes or intents),
+    )

@@ -49,8 +49,24 @@ class _Reader:
 
 def method_and_path(request: bytes) -> tuple[str, str]:
     """Return the method of a request, and its path without the query and without ids."""
-    method, target, _ = request.split(b" ", 2)
-    return method.decode(), _ID_IN_PATH.sub("*", target.decode("latin-1").partition("?")[0])
+    method, _ = request.split(b" ", 1)
+    return method.decode(), without_ids(target_of(request))
+
+
+def target_of(request: bytes) -> str:
+    """Return the path of a request, with its query."""
+    _, target, _ = request.split(b" ", 2)
+    return target.decode("latin-1")
+
+
+def without_ids(url: str) -> str:
+    """Return a URL without its query, and with `*` for each part of its path that looks like an id."""
+    return _ID_IN_PATH.sub("*", url.partition("?")[0])
+
+
+def is_safe(method: str) -> bool:
+    """Tell whether a method is meant only to read (RFC 9110 section 9.2.1)."""
+    return method.encode() in _SAFE_METHODS
 
 
 def host_of(request: bytes) -> str:

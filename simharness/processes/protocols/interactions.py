@@ -210,4 +210,6 @@ class InteractionReader:
             connection=connection.number,
             tcp_port=None if connection.first_sequence is None else connection.client[1],
             effect=intent.effect,
+            tables=intent.tables,
+            is_uncommitted=intent.is_uncommitted,
         )

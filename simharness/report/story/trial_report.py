@@ -59,6 +59,10 @@ class TrialReport(NamedTuple):
         if self.found is None:
             return []
         serial = self.found.serial
+        if (answers := self.found.answers) and not serial:
+            heading = ["what differs", "this run", self._order_name((0, 1)), self._order_name((1, 0))]
+            by_request = enumerate(zip(answers.actual, *answers.serial, strict=True), start=1)
+            return [heading, *([f"answer to request {number}", *texts] for number, texts in by_request)]
         rows: dict[tuple[str, str, int], list[str]] = {}
         for index, result in enumerate(serial):
             cells = [(*cell, row.table) for row in result.rows for cell in _cells(row)]

@@ -143,7 +143,7 @@ def fault_coverage(fault_list: FaultList) -> FaultCoverage:
 def not_tried(fault_list: FaultList) -> Iterator[str]:
     """Yield a phrase for each gap in the search, with any option that would close it in parentheses."""
     if fault_list.consistency:
-        yield from fault_list.consistency.not_tried
+        yield from fault_list.consistency.gaps
     yield from _untried_variants(fault_list)
     yield from _untried_power_losses(fault_list)
     can_hit_services = bool(fault_list.has_lost_power)  # it has a key for each such service

@@ -50,6 +50,8 @@ class GoalKind(StrEnum):
     """A block of a service test has work that a fault could disturb."""
     STATE = auto()
     """A request of a consistency check succeeds and changes the state."""
+    REQUEST = auto()
+    """One particular request of a consistency check, which should write, changes the state."""
     OVERLAP = auto()
     """A server of a consistency check handles two requests at once."""
     TRIAL = auto()

@@ -16,6 +16,11 @@ import msgspec
 from simharness.simulator.process_formats.consistency import ConsistencyTrial
 
 _MAX_NAMES: Final = 6
+LIMITS_OF_EVERY_CHECK: Final = (
+    "No consistency check tries: three requests at once; a race together with a fault; crashes of databases "
+    "and brokers; holds before reads of tables that the other request does not write; races in work that begins "
+    "more than `settle_seconds` after a request."
+)
 
 
 class ListedTrial(msgspec.Struct, frozen=True):
@@ -26,8 +31,8 @@ class ListedTrial(msgspec.Struct, frozen=True):
     """Names the trial's requests. All trials of the same requests share a title."""
     description: str
     """What distinguishes this trial from the others with its title."""
-    cost: int
-    """Cheaper trials run first."""
+    is_second_pass: bool = False
+    """Whether it holds a request inside a transaction. Such trials run last."""
 
 
 class CheckFindings(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -42,8 +47,14 @@ class CheckFindings(msgspec.Struct, kw_only=True, omit_defaults=True):
     accept: list[str] = []
     accepted: list[str] = []
     """The entries of `accept` that have occurred."""
-    not_tried: list[str] = []
+    gaps: list[str] = []
+    """The parts of this test that no trial covers."""
+    services: list[str] = []
+    busy_services: list[str] = []
+    """The entries of `services` that a request has given work."""
     changes_state: bool = False
+    without_effect: list[str] = []
+    """Describes each request that should write, but never does."""
     overlaps: dict[str, bool] = {}
     """For each server that gets writes: whether it answers another request during one."""
 
@@ -53,6 +64,8 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
 
     trials: int
     tried: int
+    is_first_pass_done: bool
+    """Whether only holds inside transactions are left, if anything."""
     pairs: int
     untried: list[str]
     """The titles for which no trial has run."""
@@ -74,6 +87,11 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
             headline = "Ran no trial."
         elif is_done:
             headline = f"Ran all {self.trials} trials, with {pairs} of requests."
+        elif self.is_first_pass_done:
+            headline = (
+                f"Ran {self.tried} of {self.trials} trials, with {pairs} of requests. The first pass is complete. "
+                f"For the remaining holds inside transactions, use {option}."
+            )
         else:
             # The total is a lower bound, because a trial can discover more trials.
             headline = (
@@ -117,14 +135,23 @@ class TrialList:
         return len(self.examples) + len(self.rejected) == len(self.trials)
 
     @property
-    def not_tried(self) -> list[str]:
-        """The cases that no listed trial covers."""
-        return list(dict.fromkeys(gap for findings in self.findings for gap in findings.not_tried))
+    def gaps(self) -> list[str]:
+        """The parts of this test that no trial covers."""
+        gaps = [gap for findings in self.findings for gap in findings.gaps]
+        # Each request reports its services in its first trial, which has no fault.
+        if all(entry.trial.fault for entry in self._untried()):
+            busy = {service for findings in self.findings for service in findings.busy_services}
+            idle = [service for findings in self.findings for service in findings.services if service not in busy]
+            gaps += [f"`{service}`, which did nothing for any request" for service in idle if busy]
+        return list(dict.fromkeys(gaps))
+
+    def _untried(self) -> list[ListedTrial]:
+        return [entry for index, entry in enumerate(self.trials) if index not in self.examples]
 
     def coverage(self) -> ConsistencyCoverage:
         """Count the trials."""
         tried = {self.trials[index].title: self.trials[index].trial for index in self.examples}
-        pending = dict.fromkeys(entry.title for index, entry in enumerate(self.trials) if index not in self.examples)
+        pending = dict.fromkeys(entry.title for entry in self._untried())
         accept = sorted({entry for findings in self.findings for entry in findings.accept})
         accepted = sorted({entry for findings in self.findings for entry in findings.accepted})
         masks = sorted({mask for findings in self.findings for mask in findings.masks})
@@ -132,7 +159,8 @@ class TrialList:
         return ConsistencyCoverage(
             trials=len(self.trials),
             tried=len(self.examples),
-            pairs=sum(len(trial.requests) > 1 for trial in tried.values()),
+            is_first_pass_done=all(entry.is_second_pass for entry in self._untried()),
+            pairs=sum(trial.is_race for trial in tried.values()),
             untried=[title for title in pending if title not in tried],
             unfinished=[title for title in pending if title in tried],
             masks={table: [path for other, path in masks if other == table] for table, _ in masks},

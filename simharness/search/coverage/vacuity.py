@@ -69,15 +69,19 @@ _MESSAGES: Final = {
     GoalKind.INJECTED: "no fault was injected in any example. Put more of the work inside `world.faults`, or run more examples",
     GoalKind.STATE: (
         "no HTTP request inside `world.check_consistency` succeeded and changed the state. Check their answers and `ignore`. "
-        "State outside of `sim.postgres`, `sim.mariadb` and SQLite needs `observe=`"
+        "State outside of `sim.postgres`, `sim.mariadb` and SQLite needs `observe=`. "
+        "To test a command, start it with `world.run`"
+    ),
+    GoalKind.REQUEST: (
+        "{} never succeeded and changed the state, so it was not tested. Check its login and its data. "
+        "If it changes other state, add `observe=`. If it need not write, list it in `allow_no_effect=`"
     ),
     GoalKind.OVERLAP: (
         "{} answered no other request during a write, so no race was possible. Give it threads, workers or replicas, "
         "as in `gunicorn --threads 2`. If it is deployed like this, pass `races=False`"
     ),
     GoalKind.TRIAL: (
-        "`world.check_consistency` ran no trial: the first example only records the requests. "
-        "Run more examples, and allow `races` or `faults`"
+        "`world.check_consistency` ran no trial: the first example only records the requests. Run more examples"
     ),
     GoalKind.WORK: (
         "no `world.faults` block had work in any example: the services that it may hit had no request, "

@@ -1,1 +1,14 @@
-"""Finds bugs without an assertion: what concurrent or faulted requests leave behind must also be possible without them."""
+"""The engine's side of `world.check_consistency`. Start with `trial_listing.py`.
+
+The application is its own specification: what concurrent or faulted requests leave behind must also
+be possible without concurrency and faults. There are three kinds of runs:
+
+- The *baseline* runs the whole test function. `request_recorder.py` records its HTTP requests.
+- A *serial run* repeats the baseline up to one request, and then sends recorded requests one at a
+  time (`serial_runs.py`).
+- A *trial* does the same, but overlaps two requests or injects one fault (`trials.py`, `fault_points.py`).
+
+`conductor.py` steers each run. `oracle.py` judges a trial by its serial runs: `differences.py`
+compares the states, apart from the noise that `masks.py` has learned, and `answers.py` compares the
+HTTP answers. A request is identified by its *position* in the block, counting from 1.
+"""

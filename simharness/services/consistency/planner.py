@@ -1,12 +1,25 @@
-"""Plans a test with services. Only its first run shows whether it has a block of `world.check_consistency`."""
+"""Plan a test with services. Only its first run shows whether it has a block of `world.check_consistency`."""
 
+from collections import Counter
 from heapq import heappop, heappush
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.search.coverage.trial_list import TrialList
+from simharness.search.coverage.trial_list import CheckFindings, TrialList
 from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.services.faults.planner import BaselinePlanner
+
+
+class _WaitingTrial(NamedTuple):
+    """A trial that has not started. The first three fields are its priority, lowest first."""
+
+    is_second_pass: bool
+    round: int
+    """How many earlier trials of the same pass have the same requests. Every pair gets a turn before any gets another."""
+    number: int
+    """Its index in the `TrialList`."""
+    planned: PlannedExample
 
 
 class ServicePlanner(BaselinePlanner):
@@ -14,31 +27,47 @@ class ServicePlanner(BaselinePlanner):
 
     def _set_up(self) -> None:
         super()._set_up()
-        self._waiting: list[tuple[int, int, int, PlannedExample]] = []
-        """A heap by cost, first request and index. Trials that begin at the same request share a snapshot."""
-        self._indexes: dict[str, int] = {}
+        self._waiting: list[_WaitingTrial] = []
+        """A heap."""
+        self._rounds = Counter[tuple[str, bool]]()
+        """The number of listed trials, by title and pass."""
+        self._running_trials: dict[str, int] = {}
         """The index of each running trial in the list, by its `own_seed`."""
 
     def _next_example(self, baseline: PlannedExample) -> PlannedExample | None:
         if self.fault_list.consistency is None:
             return super()._next_example(baseline)
         if self._waiting:
-            _, _, self._indexes[baseline.own_seed], planned = heappop(self._waiting)
-            return replace(planned, own_seed=baseline.own_seed)
-        return baseline if self._has_arguments and not self._running else None
+            waiting = heappop(self._waiting)
+            self._running_trials[baseline.own_seed] = waiting.number
+            return replace(waiting.planned, own_seed=baseline.own_seed)
+        if self._has_arguments and not self._running:
+            return baseline
+        return None
 
     def _enter(self, planned: PlannedExample, findings: Findings, example: int) -> None:
-        if (found := findings.consistency) is None:
-            if planned.consistency is None:
-                super()._enter(planned, findings, example)
-            elif self.fault_list.consistency is not None:
-                self.fault_list.consistency.rejected.add(self._indexes.pop(planned.own_seed))
+        if planned.consistency is None and findings.consistency is None:
+            super()._enter(planned, findings, example)
             return
-        listed = self.fault_list.consistency = self.fault_list.consistency or TrialList()
-        listed.findings.append(found)
+        if self.fault_list.consistency is None:
+            self.fault_list.consistency = TrialList()
+        trial_list = self.fault_list.consistency
         if planned.consistency is not None:
-            listed.examples[self._indexes.pop(planned.own_seed)] = example
-        for entry in found.trials:
-            with_trial = replace(planned, consistency=entry.trial, has_random_faults=False)
-            heappush(self._waiting, (entry.cost, min(entry.trial.requests), len(listed.trials), with_trial))
-            listed.trials.append(entry)
+            number = self._running_trials.pop(planned.own_seed)
+            if findings.is_rejected:
+                trial_list.rejected.add(number)
+            else:
+                trial_list.examples[number] = example
+        if findings.consistency is not None:
+            self._add_findings(trial_list, findings.consistency, planned)
+
+    def _add_findings(self, trial_list: TrialList, findings: CheckFindings, source: PlannedExample) -> None:
+        """Queue the trials that an example has listed. They repeat its seeds and arguments."""
+        trial_list.findings.append(findings)
+        for entry in findings.trials:
+            planned = replace(source, consistency=entry.trial, has_random_faults=False)
+            key = (entry.title, entry.is_second_pass)
+            waiting = _WaitingTrial(entry.is_second_pass, self._rounds[key], len(trial_list.trials), planned)
+            heappush(self._waiting, waiting)
+            self._rounds[key] += 1
+            trial_list.trials.append(entry)

@@ -12,39 +12,23 @@ A worker process gets a copy of the shared cache with each job, and returns the 
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from enum import Enum, auto
 from typing import NamedTuple
 
-from simharness.services.consistency.conductor import Observation
+from simharness.services.consistency.observation import Observation
+from simharness.services.consistency.order import Order, Variation
+from simharness.services.shared.consistency_script import Pacing
 from simharness.simulator.process_formats.consistency import ConsistencyTrial
 from simharness.support.run_context.recording import current_recording
 from simharness.support.run_context.source_watch import current_watch
 
-RunName = tuple[()] | tuple[tuple[int, ...], bool] | int | ConsistencyTrial
+RunName = tuple[Order, Pacing] | int | ConsistencyTrial | None
 """What a run does:
 
-- `()`: the whole test function
-- `(order, is_spaced)`: some requests, one after the other
+- an order: these requests, one after the other
 - a position: the probe of whether that request can overlap with another
 - a trial: that trial, to find a saved fault again after an edit
+- None: the whole test function
 """
-
-
-class Variation(Enum):
-    """How a serial run differs from the trial, to show which values are noise."""
-
-    NONE = auto()
-    OTHER_START = auto()
-    """Another seed from the first instant on, because a process may seed its generators only once."""
-    OTHER_SEED = auto()
-    """Another seed of the example. A value from a small range may be equal in two runs by chance."""
-    LATER = auto()
-    """Only another minute. A request that needs the id from the other one succeeds in no other variation."""
-
-    @property
-    def is_reseeded(self) -> bool:
-        """Whether it has other ids, and so needs its own recording of the requests."""
-        return self in (Variation.OTHER_START, Variation.OTHER_SEED)
 
 
 class SerialRunKey(NamedTuple):

@@ -366,19 +366,23 @@ class World:
         observe: Callable[[], object] | None = None,
         ignore: Sequence[str] = (),
         accept: Sequence[str] = (),
+        allow_no_effect: Sequence[str] = (),
         settle_seconds: int = 30,
         races: bool = True,
         faults: bool = True,
     ) -> "ConsistencyBlock":
         """Return a `with` or `async with` block whose HTTP requests are tested without an assertion.
 
-        The search replays them, two at a time or under a fault. The PostgreSQL, MariaDB and SQLite tables must then match
-        the result of some serial order of the same requests. Bugs that also occur in serial order are not found.
+        The search replays them, two at a time or under a fault. The PostgreSQL, MariaDB and SQLite tables, and the
+        answers, must then be possible in some serial order of the same requests. Bugs that also occur in serial
+        order are not found.
 
         Args:
             observe: A function that returns extra state as plain data, such as a payment stub's charges. It may be async.
             ignore: Tables and columns to exclude from the comparison, such as `audit_*` or `users.last_seen`.
             accept: Harmless differences. Each report prints the entries to add.
+            allow_no_effect: Requests that need not change the state, such as `POST /search`. Any other request that
+                never does, apart from GET, HEAD and OPTIONS, makes the check Inconclusive.
             settle_seconds: How long background work may take after a request.
             races: Whether to overlap pairs of requests.
             faults: Whether to inject faults into requests and their background work. The client retries if it sees a failure.
@@ -394,7 +398,14 @@ class World:
         if self._consistency_block or self._blocks:
             block.refuse(_ONE_CHECK_ERROR)
         options = block.options_of(
-            self._system, observe, settle_seconds, ignore=ignore, accept=accept, races=races, faults=faults
+            self._system,
+            observe,
+            settle_seconds,
+            ignore=ignore,
+            accept=accept,
+            allow_no_effect=allow_no_effect,
+            races=races,
+            faults=faults,
         )
         begin = partial(self._open_block, DEFAULT_FAULTS, statements=True)
         self._consistency_block = block.ConsistencyBlock(

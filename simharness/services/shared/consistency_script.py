@@ -5,6 +5,8 @@ test function off at one of those requests and gives the test peer a `Script` to
 peer replays the script's requests, and reports an `HttpAnswer` for each.
 """
 
+from enum import StrEnum, auto
+from http import HTTPStatus
 from typing import Final
 
 import msgspec
@@ -16,18 +18,17 @@ CHECK: Final = "world.check_consistency"
 RETRY_PAUSES: Final = (1, 2, 4, 8, 16, 32)
 """Seconds between retries. Every pooled connection may fail once, and a lock taken by the first
 attempt may have to expire."""
-_SERVER_ERROR: Final = 500
 _TRY_LATER: Final = (408, 409, 423, 425, 429)
 
 
 def is_success(status: int) -> bool:
     """Return whether a request was neither refused nor failed."""
-    return NO_ANSWER < status < 400  # noqa: PLR2004  # RFC 9110 section 15
+    return NO_ANSWER < status < HTTPStatus.BAD_REQUEST
 
 
 def is_failure(status: int) -> bool:
     """Return whether a request got a server error or no answer."""
-    return not NO_ANSWER < status < _SERVER_ERROR
+    return not NO_ANSWER < status < HTTPStatus.INTERNAL_SERVER_ERROR
 
 
 def needs_retry(statuses: list[int]) -> bool:
@@ -44,6 +45,7 @@ class CheckOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     ignore: list[str]
     accept: list[str]
+    allow_no_effect: list[str]
     settle_ms: int
     races: bool
     faults: bool
@@ -62,18 +64,29 @@ class HttpRequest(msgspec.Struct, frozen=True, kw_only=True):
     path: str
     """Without its query, and with `*` for each part that looks like an id."""
     data: bytes
+    response: bytes = b""
+    """What the server has answered to the test's client."""
+
+
+class Pacing(StrEnum):
+    """When a script sends each request after the first."""
+
+    BACK_TO_BACK = auto()
+    """After the previous answer."""
+    SETTLED = auto()
+    """After the previous answer, and after the time for its background work."""
+    OVERLAPPING = auto()
+    """`Script.overlap_ms` after the start of the first request."""
+    RETRYING = auto()
+    """The script has one request, which is sent again for as long as `needs_retry` says so."""
 
 
 class Script(msgspec.Struct, frozen=True, kw_only=True):
     """The steps that the test peer runs in place of the rest of its function."""
 
     requests: list[HttpRequest]
-    overlap_ms: int | None = None
-    """The second request starts this long after the first. With None, it waits for the answer."""
-    is_spaced: bool = False
-    """Whether to let background work settle after the first request too, and read the state there."""
-    retries: bool = False
-    """Whether to retry a failed request."""
+    pacing: Pacing = Pacing.BACK_TO_BACK
+    overlap_ms: int = 0
     delay_ms: int = 0
     """How long to wait before the first request."""
     shifts_sequences: bool = False
@@ -85,5 +98,8 @@ class HttpAnswer(msgspec.Struct, frozen=True):
     """The outcome of one attempt at a request. `status` is `NO_ANSWER` if no response arrived."""
 
     status: int
-    after_ms: int
+    after_ms: int = 0
     """Since the start of the first request."""
+    location: str = ""
+    """The value of the header `Location`."""
+    body: bytes = b""

@@ -123,6 +123,10 @@ class EndCheck(_Request, frozen=True):
     """Ends the recording. The reply says what could not be recorded, if anything."""
 
 
+class GetPrelude(_Request, frozen=True):
+    """Asks for the requests to send before the `Script`. Their changes are not part of the compared state."""
+
+
 class GetScript(_Request, frozen=True):
     """Asks for the `Script` of a function that was cut off."""
 
@@ -133,6 +137,8 @@ class ReportState(_Request, frozen=True):
     answers: list[HttpAnswer]
     state: bytes
     """A `State` as JSON. Its strings would otherwise be masked like those of a log record."""
+    after_ms: int
+    """Since the start of the script's first request."""
 
 
 class StateReply(msgspec.Struct, frozen=True, kw_only=True):
@@ -147,7 +153,7 @@ class StateReply(msgspec.Struct, frozen=True, kw_only=True):
     """The name of a request that failed in every retry, although the state is right."""
 
 
-CheckRequest = BeginCheck | IsCutOff | EndCheck | GetScript | ReportState
+CheckRequest = BeginCheck | IsCutOff | EndCheck | GetPrelude | GetScript | ReportState
 WorldRequest = (
     CheckRequest
     | GetTest

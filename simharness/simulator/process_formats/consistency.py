@@ -1,8 +1,8 @@
 """The saved form of a consistency check's trials and findings.
 
 A test sends HTTP requests inside a `world.check_consistency` block. Each *trial* then replays two
-of the requests concurrently, or one request under a fault. The resulting database state must match
-a *serial run*, which sends the requests one at a time without faults. If no serial run matches, the
+of the requests concurrently, or one request under a fault. The resulting state and answers must be
+possible in a *serial run*, which sends the requests one at a time without faults. Otherwise the
 trial reports an `Inconsistency`.
 
 The check itself is in `services/consistency/`. Field names here are part of the file formats.
@@ -28,18 +28,22 @@ Disturbance = Literal["hold", "lose_reply", "lose_request", "crash"]
 
 
 class TrialFault(msgspec.Struct, frozen=True, kw_only=True):
-    """How a trial disturbs its first request at one of the request's writes.
+    """How a trial disturbs its first request at one of the request's statements or messages.
 
-    A `hold` suspends the request just before the write, so that the second request can overtake it.
+    A `hold` suspends the request just before that point, so that the second request can overtake it.
     """
 
     kind: Disturbance
     site: Site
-    """Identifies the write, such as `UPDATE orders` from `web` to `db`."""
+    """Identifies the point, such as `UPDATE orders` from `web` to `db`."""
     nth: int = 1
     """Which visit to the site is disturbed, counting from 1."""
     write: int = 1
-    """The position among all of the request's writes. This is the fallback if a code change removes the site."""
+    """1 plus the number of the request's earlier writes. This is the fallback if a code change removes the site."""
+
+    def is_at_point_of(self, other: "TrialFault") -> bool:
+        """Tell whether both hit the same visit of the same site."""
+        return (self.site, self.nth) == (other.site, other.nth)
 
     def __str__(self) -> str:
         """Describe the fault, as in `web crashes after UPDATE orders`."""
@@ -61,15 +65,20 @@ class ConsistencyTrial(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
     names: tuple[str, ...] = ()
     """The names of the requests. Names take precedence, because editing the block shifts the positions."""
     fault: TrialFault | None = None
-    screening: bool = False
-    """Whether to compute only the most likely serial states. That can prove a pass, but not a failure."""
+    has_prelude: bool = False
+    """Whether the requests between the two are sent first, because the later one depends on them."""
+
+    @property
+    def is_race(self) -> bool:
+        """Whether two requests overlap."""
+        return len(self.requests) > 1
 
 
 class RowDifference(msgspec.Struct, frozen=True, kw_only=True):
     """A row that differs between a trial (`actual`) and a serial run (`expected`).
 
-    Both sides map the differing columns to formatted values. If one side lacks the row, that side
-    is None, and the other side has every column that takes part in the comparison.
+    Both sides map each differing column, or JSON path such as `data.credit`, to a formatted value.
+    If one side lacks the row, that side is None, and the other has every column that is compared.
     """
 
     table: str
@@ -77,6 +86,8 @@ class RowDifference(msgspec.Struct, frozen=True, kw_only=True):
     """The primary key, or empty if the table has none."""
     actual: dict[str, str] | None
     expected: dict[str, str] | None
+    counts: tuple[int, int] = (1, 1)
+    """If one side is None: how many such rows the trial and the serial run have, among those that either has changed."""
 
     @property
     def subjects(self) -> list[str]:
@@ -96,8 +107,19 @@ class SerialResult(msgspec.Struct, frozen=True, kw_only=True):
     rows: list[RowDifference]
 
 
+class AnswerDifference(msgspec.Struct, frozen=True, kw_only=True):
+    """Answers to a race that no serial order gives. Each answer is a status, with the target of a redirect."""
+
+    subject: str
+    """What is wrong, such as `too many successes` or `status 500`."""
+    actual: list[str]
+    """The answer to each of `Inconsistency.requests`."""
+    serial: list[list[str]]
+    """The same if the first request goes first, and if the second request goes first."""
+
+
 class Inconsistency(msgspec.Struct, frozen=True, kw_only=True):
-    """A trial's final state that no serial run of the same requests produces."""
+    """A trial's final state or answers, which no serial run of the same requests produces."""
 
     requests: list[str]
     """The names of the requests, in the order in which they were sent."""
@@ -105,7 +127,8 @@ class Inconsistency(msgspec.Struct, frozen=True, kw_only=True):
     """The HTTP status of each request or, for a single request, of each attempt."""
     fault: TrialFault | None
     serial: list[SerialResult]
-    """The comparisons with the serial runs, closest match first."""
+    """The comparisons with the serial runs, closest match first. Empty if the state is allowed."""
+    answers: AnswerDifference | None = None
     differences: list[str]
     """What the user would have to list in the check's `accept` argument to allow the closest match."""
     signature: str

@@ -119,6 +119,10 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
     """The peers that had a child process, which a fault could kill, when the message was sent."""
     text: str = ""
     """The SQL of a statement, with its values."""
+    tables: tuple[str, ...] = ()
+    """The tables that an SQL statement names."""
+    is_uncommitted: bool = False
+    """Whether an SQL statement runs inside a transaction that it does not end."""
 
     @property
     def client(self) -> str:
@@ -129,10 +133,9 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
         """Return the event that records this interaction. `interaction_of` is the inverse."""
         event: dict[str, Any] = msgspec.to_builtins(self)
         del event["effect"]
-        if not self.text:
-            del event["text"]
-        if event.pop("parents"):
-            event["parents"] = list(self.parents)
+        for name in ("parents", "text", "tables", "is_uncommitted"):
+            if value := event.pop(name):
+                event[name] = list(value) if isinstance(value, tuple) else value
         return {**event, **_EVENT_FIELDS[self.effect]}
 
 

@@ -32,6 +32,8 @@ class ProcessSnapshotUse(msgspec.Struct):
     """Why the started system could not be snapshotted, or an empty string."""
     ended_starts: int = 0
     """How often `mark_startup_done` was called."""
+    is_snapshot_wanted: bool = False
+    """Whether `ask_for_snapshot` was called since the latest turn."""
     slow_start: str = ""
     """Why a process had to repeat many imports, or an empty string. Snapshots do not speed up its restarts."""
 
@@ -78,6 +80,12 @@ def mark_startup_done() -> None:
     """Mark the end of the start-up that all examples share, which is the best moment for a snapshot."""
     if (use := _CURRENT.get()) is not None:
         use.ended_starts += 1
+
+
+def ask_for_snapshot() -> None:
+    """Announce that many runs are equal up to here and differ afterwards, so that even a short prefix is worth a snapshot."""
+    if (use := _CURRENT.get()) is not None:
+        use.is_snapshot_wanted = True
 
 
 def at_drop(drop: Callable[[], None]) -> None:

@@ -3,13 +3,13 @@
 from unittest.mock import MagicMock
 
 import pytest
+from simharness.services.consistency.survey import survey
 
 from simharness.report.story.short_text import height
 from simharness.report.story.trial_report import TrialReport, named_requests, trial_report
 from simharness.report.story.trial_rows import ReportRow, rows_of, short_sql, sqlite_calls
 from simharness.search.program_report import ignored_errors
 from simharness.services.consistency.conductor import Oracle, TrialConductor
-from simharness.services.consistency.survey import survey
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.consistency import (
     ConsistencyTrial,

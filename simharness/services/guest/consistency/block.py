@@ -1,16 +1,15 @@
 """The block of `world.check_consistency`, in the test peer. The engine's side is `services/consistency/conductor.py`.
 
-In a baseline, the block marks the requests to record. In a serial run or a trial, the engine cuts the function off at one request.
-The error of that request arrives at the end of the block, which then runs a script of recorded requests and ends the run.
+In a baseline, the block only marks the requests to record. In a serial run or a trial, the engine
+cuts the function off at one request. The error of that request arrives at the end of the block,
+which then runs a script of recorded requests, reports the state, and ends the run.
 """
 
 import asyncio
-import socket
 import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from http.client import HTTPException, HTTPResponse
 from inspect import isawaitable
 from types import TracebackType
 from typing import Final, NoReturn
@@ -18,9 +17,11 @@ from typing import Final, NoReturn
 import msgspec
 
 from simharness.processes.guest.failures import Failures
+from simharness.processes.guest.outage_errors import http_status, is_outage_error
 from simharness.processes.guest.unmocked import sleep
 from simharness.processes.shared.table_changes import OBSERVED, StateReader, read_changes
 from simharness.services.guest.consistency.observed_state import ObservedState
+from simharness.services.guest.consistency.replay import ANSWER_SECONDS, Rebinding, send
 from simharness.services.guest.consistency.server_state import server_readers
 from simharness.services.guest.consistency.sql_clients import SqlError
 from simharness.services.guest.consistency.sqlite_state import sqlite_readers
@@ -30,6 +31,7 @@ from simharness.services.shared.consistency_script import (
     CheckOptions,
     HttpAnswer,
     HttpRequest,
+    Pacing,
     Script,
     needs_retry,
 )
@@ -37,39 +39,28 @@ from simharness.services.shared.world_requests import (
     BeginCheck,
     EndCheck,
     GetFaultTimeLeft,
+    GetPrelude,
     GetScript,
     IsCutOff,
     ReportState,
     StateReply,
 )
 from simharness.services.system.definitions import ServiceSystem
-from simharness.simulator.process_formats.consistency import CHECK_BEGAN, NO_ANSWER, STATE_COMPARED
+from simharness.simulator.process_formats.consistency import CHECK_BEGAN, STATE_COMPARED
 from simharness.simulator.process_formats.service_test import FAULTS_ENDED, TEST_REJECTED, Rejection
 from simharness.support.errors import ArgumentError
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
 _PAUSE_SECONDS: Final = 3
 """Before a script, so that the work of earlier requests ends, and new timestamps differ from theirs."""
-_ANSWER_SECONDS: Final = 60
-
-
-def _send(request: HttpRequest) -> int:
-    """Send a request on a new connection, and return the status of its answer."""
-    try:
-        with socket.create_connection((request.peer, request.port), _ANSWER_SECONDS) as connection:
-            connection.sendall(request.data)
-            with HTTPResponse(connection, method=request.method) as response:
-                response.begin()
-                response.read()
-                return response.status
-    except (OSError, HTTPException):
-        return NO_ANSWER
+_OBSERVE_RETRIES: Final = 3
+"""A client may have several pooled connections, each of which fails once after its server has closed it."""
 
 
 def _wait_for_the_end() -> NoReturn:
     """The rest of the function must not run: it relies on requests that were cut off."""
     while True:
-        sleep(_ANSWER_SECONDS)
+        sleep(ANSWER_SECONDS)
 
 
 def refuse(reason: str) -> NoReturn:
@@ -86,14 +77,27 @@ def options_of(system: ServiceSystem, observe: object, settle_seconds: int, **gi
         refuse("`settle_seconds` must be a positive integer, at most half of the system's `timeout_seconds`")
     servers = [name for name, service in system.services.items() if service.sql_login]
     derived = {"settle_ms": settle_seconds * 1_000, "observes": observe is not None, "sql_servers": servers}
+    if not (given["races"] or given["faults"]):
+        refuse("it checks nothing with both `races=False` and `faults=False`")
     try:
         return msgspec.convert(given | derived, CheckOptions)
     except msgspec.ValidationError:
-        refuse("`ignore` and `accept` must be lists of strings, and `races` and `faults` True or False")
+        refuse(
+            "`ignore`, `accept` and `allow_no_effect` must be lists of strings, and `races` and `faults` True or False"
+        )
 
 
 class ConsistencyBlock:
-    """The result of `World.check_consistency`. `allow_faults` takes the peers that may crash; `check_claims` is for `never`."""
+    """The context manager that `World.check_consistency` returns. It can be entered once.
+
+    Args:
+        system: The system under test.
+        options: The checked arguments of `World.check_consistency`.
+        observe: The user's function, if any.
+        allow_faults: Opens a fault block for the given peers.
+        wait_for_recovery: Waits until all services are ready again.
+        check_claims: Raises if an event has occurred that `world.never` forbids.
+    """
 
     def __init__(
         self,
@@ -112,12 +116,11 @@ class ConsistencyBlock:
         self._wait_for_recovery = wait_for_recovery
         self._check_claims = check_claims
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._readers: dict[str, StateReader] = {}
-        self._answers: list[HttpAnswer] = []
-        self._began_ns = 0
-        self.is_open = self.has_ended = False
+        self.is_open = False
+        self.has_ended = False
         caller = sys._getframe(2)  # noqa: SLF001  # it is documented
         self._traceback = TracebackType(None, caller, caller.f_lasti, caller.f_lineno)
+        """Points at the user's `with` statement."""
 
     def __enter__(self) -> None:
         if self.is_open or self.has_ended:
@@ -129,7 +132,8 @@ class ConsistencyBlock:
     def __exit__(self, _type: object, error: object, _traceback: object) -> None:
         self.is_open = False
         self.has_ended = True
-        if is_cut_off := call(IsCutOff(), bool):
+        is_cut_off = call(IsCutOff(), bool)
+        if is_cut_off:
             sleep(_PAUSE_SECONDS)
         if refusal := call(EndCheck(), str):
             refuse(refusal)
@@ -138,13 +142,13 @@ class ConsistencyBlock:
                 self._run_script()
             except (SqlError, ArgumentError) as unreadable:
                 refuse(str(unreadable))
-            except Exception as own:  # noqa: BLE001  # the function could catch it
-                if own.__context__ is error:  # the request that was cut off is not its cause
-                    own.__context__ = None
-                Failures.of_process.add_error(own)
+            except Exception as script_error:  # noqa: BLE001  # the function could catch it
+                if script_error.__context__ is error:  # the request that was cut off is not its cause
+                    script_error.__context__ = None
+                Failures.of_process.add_error(script_error)
             _wait_for_the_end()
         if error is None:
-            self._settle()  # an error of a worker must fail the baseline, because trials excuse those of serial runs
+            _settle(self._options)  # a worker's error must fail the baseline, as trials excuse those of serial runs
 
     async def __aenter__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -153,71 +157,128 @@ class ConsistencyBlock:
     async def __aexit__(self, *error: object) -> None:
         await asyncio.to_thread(self.__exit__, *error)  # the loop is free for an async `observe`
 
-    def _observed(self) -> object:
+    def _run_script(self) -> None:
+        rebinding = self._send_prelude()
+        readers = server_readers(self._system) | sqlite_readers(self._system)
+        if self._observe:
+            readers[OBSERVED] = ObservedState(self._observe_with_retries)
+
+        # All scripts of one request share the run up to here, and so its snapshot.
+        script = call(GetScript(), Script)
+        sleep(script.delay_ms / 1_000)
+        if script.shifts_sequences:
+            for reader in readers.values():
+                reader.shift_sequences()
+
+        services = self._system.by_peer.items()
+        self._allow_faults([peer for peer, service in services if service.faults and service.usual_port is None])
+        client = _Client(readers, self._options)
+        client.send_all(script, [rebinding.apply(request) for request in script.requests])
+        _settle(self._options)
+        record(FAULTS_ENDED)
+        while not (reply := client.report_state()).is_final:
+            _settle(self._options)
+        self._conclude(script, reply)
+
+    def _send_prelude(self) -> Rebinding:
+        rebinding = Rebinding()
+        prelude = call(GetPrelude(), list[HttpRequest])
+        for request in prelude:
+            rebinding.learn(request, send(rebinding.apply(request)))
+        if prelude:
+            _settle(self._options)
+        return rebinding
+
+    def _conclude(self, script: Script, reply: StateReply) -> None:
+        """Record the verdict of a script."""
+        if found := reply.inconsistency:
+            self._add_finding(found.signature, found.headline)
+            return
+        record(STATE_COMPARED, accepted=reply.accepted)
+        if script.pacing is Pacing.RETRYING:  # the state may be right although a service never came back
+            self._wait_for_recovery()
+            if reply.stuck_request:
+                signature = f"{reply.stuck_request} under a fault: every retry fails"
+                self._add_finding(signature, f"{signature}, although the state is right")
+                return
+        self._check_claims()
+        record_return()
+
+    def _add_finding(self, signature: str, message: str) -> None:
+        Failures.of_process.add_finding(signature, AssertionError(message).with_traceback(self._traceback))
+
+    def _observe_with_retries(self) -> object:
+        """Call `observe`. Its client may reuse a connection that the server has closed since the last call."""
+        for _ in range(_OBSERVE_RETRIES):
+            try:
+                return self._observe_once()
+            except Exception as error:
+                if http_status(error) or not is_outage_error(error):
+                    raise
+        return self._observe_once()
+
+    def _observe_once(self) -> object:
         assert self._observe is not None
-        if not isawaitable(result := self._observe()):
+        result = self._observe()
+        if not isawaitable(result):
             return result
         if self._loop is None:
             raise TypeError("an async `observe` needs `async with`")
         return asyncio.run_coroutine_threadsafe(asyncio.wait_for(result, None), self._loop).result()
 
-    def _run_script(self) -> None:
-        self._readers = server_readers(self._system) | sqlite_readers(self._system)
-        self._readers |= {OBSERVED: ObservedState(self._observed)} if self._observe else {}
-        script = call(GetScript(), Script)  # all scripts of one request share the run up to here, and so its snapshot
-        sleep(script.delay_ms / 1_000)
-        for reader in self._readers.values() if script.shifts_sequences else ():
-            reader.shift_sequences()
-        services = self._system.by_peer.items()
-        self._allow_faults([peer for peer, service in services if service.faults and service.usual_port is None])
-        self._send_all(script)
-        self._settle()
-        record(FAULTS_ENDED)
-        while not (reply := self._report()).is_final:
-            self._settle()
-        if found := reply.inconsistency:
-            Failures.of_process.add_finding(
-                found.signature, AssertionError(found.headline).with_traceback(self._traceback)
-            )
-            return
-        record(STATE_COMPARED, accepted=reply.accepted)
-        if script.retries:  # the state may be right although a service never came back from the fault
-            self._wait_for_recovery()
-            if reply.stuck_request:
-                signature = f"{reply.stuck_request} under a fault: every retry fails"
-                error = AssertionError(f"{signature}, although the state is right")
-                Failures.of_process.add_finding(signature, error.with_traceback(self._traceback))
-                return
-        self._check_claims()
-        record_return()
 
-    def _answer(self, request: HttpRequest) -> HttpAnswer:
-        return HttpAnswer(_send(request), (time.monotonic_ns() - self._began_ns) // NS_PER_MS)
+class _Client:
+    """Sends the requests of one script, and reports their answers together with the state."""
 
-    def _send_all(self, script: Script) -> None:
-        first, *others = script.requests
+    def __init__(self, readers: dict[str, StateReader], options: CheckOptions) -> None:
+        self._readers = readers
+        self._options = options
+        self._answers: list[HttpAnswer] = []
         self._began_ns = time.monotonic_ns()
-        if script.overlap_ms is not None:
-            with ThreadPoolExecutor(1, "client") as pool:
-                running = pool.submit(self._answer, first)
-                sleep(script.overlap_ms / 1_000)
-                second = self._answer(others[0])
-                self._answers = [running.result(), second]
+
+    def send_all(self, script: Script, requests: list[HttpRequest]) -> None:
+        """Send the requests at the script's pace."""
+        first, *others = requests
+        if script.pacing is Pacing.OVERLAPPING:
+            self._send_overlapping(first, others[0], script.overlap_ms)
             return
-        self._answers = [self._answer(first)]
-        if script.is_spaced:
-            self._settle()
-            self._report()
-        self._answers += map(self._answer, others)
-        for pause in RETRY_PAUSES if script.retries else ():
+        self._answers.append(self._send(first))
+        if script.pacing is Pacing.RETRYING:
+            self._retry(first)
+        if script.pacing is Pacing.SETTLED:
+            _settle(self._options)
+        if others:
+            self.report_state()  # a race may end in this state, if it refuses its other request
+        for request in others:
+            self._answers.append(self._send(request))
+
+    def report_state(self) -> StateReply:
+        """Read the state, and let the engine judge it."""
+        state = msgspec.json.encode(read_changes(self._readers))
+        reply: StateReply = call(ReportState(self._answers, state, self._elapsed_ms()), StateReply)
+        return reply
+
+    def _send_overlapping(self, first: HttpRequest, second: HttpRequest, overlap_ms: int) -> None:
+        with ThreadPoolExecutor(1, "client") as pool:
+            first_answer = pool.submit(self._send, first)
+            sleep(overlap_ms / 1_000)
+            second_answer = self._send(second)
+            self._answers = [first_answer.result(), second_answer]
+
+    def _retry(self, request: HttpRequest) -> None:
+        for pause in RETRY_PAUSES:
             if not needs_retry([answer.status for answer in self._answers]):
-                break
+                return
             sleep(call(GetFaultTimeLeft(), int) / NS_PER_S + pause)
-            self._answers.append(self._answer(first))
+            self._answers.append(self._send(request))
 
-    def _settle(self) -> None:
-        sleep(self._options.settle_ms / 1_000)
+    def _send(self, request: HttpRequest) -> HttpAnswer:
+        response = send(request)
+        return HttpAnswer(response.status, self._elapsed_ms(), response.location, response.body)
 
-    def _report(self) -> StateReply:
-        state = read_changes(self._readers)
-        return call(ReportState(self._answers, msgspec.json.encode(state)), StateReply)  # type: ignore[no-any-return]  # of that type
+    def _elapsed_ms(self) -> int:
+        return (time.monotonic_ns() - self._began_ns) // NS_PER_MS
+
+
+def _settle(options: CheckOptions) -> None:
+    sleep(options.settle_ms / 1_000)

@@ -1,0 +1,107 @@
+"""Compare the HTTP answers of a race with those of the serial orders.
+
+The answers need not be equal: correct code may tell the loser of a race to try again, with a status
+such as 409, 429 or 503. Only two things are wrong, whatever the tables contain:
+
+- The race has more successes than either serial order, as when a one-time link works twice.
+- A request gets a server error, or no answer, that it gets in neither serial order.
+
+The body of a request that only reads is compared as a table of the state; see `response_table`.
+"""
+
+import hashlib
+from collections.abc import Callable, Sequence
+from http import HTTPStatus
+from typing import Final, NamedTuple
+from urllib.parse import unquote
+
+from simharness.processes.protocols import http
+from simharness.processes.shared.table_changes import TableRow
+from simharness.services.shared.consistency_script import HttpAnswer, HttpRequest, is_failure, is_success
+from simharness.simulator.process_formats.consistency import NO_ANSWER, AnswerDifference
+
+_MAX_BODY_BYTES: Final = 200_000
+"""A longer body is compared by its hash."""
+
+Answers = Sequence[HttpAnswer]
+"""The answer to each request of a race, in the order in which the race sends them."""
+
+
+def answer_text(answer: HttpAnswer) -> str:
+    """Return a status with the target of a redirect, without ids. Forms often show a refusal only by that target."""
+    if answer.status == NO_ANSWER:
+        return "no answer"
+    if answer.location and answer.status >= HTTPStatus.MULTIPLE_CHOICES:
+        return f"{answer.status} to {http.without_ids(answer.location)}"
+    return str(answer.status)
+
+
+def redirects_to_login(request: HttpRequest, answer: HttpAnswer) -> bool:
+    """Tell whether an answer redirects to a page that will lead back to the request, as `/login?next=/cart` does."""
+    query = unquote(answer.location.partition("?")[2])
+    path = http.target_of(request.data).partition("?")[0]
+    return path != "/" and any(parameter.endswith(path) for parameter in query.replace("?", "&").split("&"))
+
+
+def response_table(name: str) -> str:
+    """Return the name of the pseudo-table that holds the response to a request."""
+    return f"response to {name}"
+
+
+def response_row(answer: HttpAnswer) -> TableRow:
+    """Return the only row of a response's table."""
+    if len(answer.body) > _MAX_BODY_BYTES:
+        return {"body": hashlib.sha256(answer.body).hexdigest()}
+    return {"body": answer.body.decode("utf-8", "backslashreplace").strip()}
+
+
+class SerialAnswers(NamedTuple):
+    """The answers of both serial orders of a pair. Both lists are in the order of the race."""
+
+    first_leads: Answers
+    second_leads: Answers
+    is_repeated_delete: bool = False
+    """Whether the pair is one DELETE, sent twice. That method is idempotent, so both may succeed (RFC 9110 section 9.2.2)."""
+
+    def difference(self, actual: Answers, *, checks_errors: bool = True) -> AnswerDifference | None:
+        """Return how the answers of a race are impossible in a serial order, or None if they are possible."""
+        subject = self._new_server_error(actual) if checks_errors else ""
+        if not subject and self._has_too_many_successes(actual):
+            subject = "too many successes"
+        if not subject:
+            return None
+        texts = [[answer_text(answer) for answer in answers] for answers in (actual, *self._orders)]
+        return AnswerDifference(subject=subject, actual=texts[0], serial=texts[1:])
+
+    @property
+    def _orders(self) -> tuple[Answers, Answers]:
+        return self.first_leads, self.second_leads
+
+    def _new_server_error(self, actual: Answers) -> str:
+        for index, answer in enumerate(actual):
+            serial_statuses = [answers[index].status for answers in self._orders]
+            is_server_error = is_failure(answer.status) and answer.status != HTTPStatus.SERVICE_UNAVAILABLE
+            if is_server_error and answer.status not in serial_statuses:
+                return "no answer" if answer.status == NO_ANSWER else f"status {answer.status}"
+        return ""
+
+    def _has_too_many_successes(self, actual: Answers) -> bool:
+        if self.is_repeated_delete:
+            return False
+        counters: tuple[Callable[[Answers], int], ...] = (_count_successes, self._count_wins)
+        return any(count(actual) > max(map(count, self._orders)) for count in counters)
+
+    def _count_wins(self, answers: Answers) -> int:
+        """Count the requests that succeed with the answer that they get when they go first.
+
+        A status below 400 is not enough for a form, which reports a refusal with 200 or another redirect.
+        """
+        when_first = (self.first_leads[0], self.second_leads[1])
+        return sum(
+            is_success(answer.status) and answer_text(answer) == answer_text(winning)
+            for answer, winning in zip(answers, when_first, strict=True)
+        )
+
+
+def _count_successes(answers: Answers) -> int:
+    return sum(is_success(answer.status) for answer in answers)

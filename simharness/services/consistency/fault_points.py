@@ -1,0 +1,122 @@
+"""Find the points at which a trial can hold or disturb a request, and build the fault for one of them.
+
+The points come from the visits of a serial run. A trial is identical to that run up to its fault, so
+it reaches the same visit. This module finds every point, so that a saved trial can be replayed.
+`trial_listing.py` chooses those that a search tries.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, NamedTuple
+
+from simharness.search.coverage.fault_variant import FaultVariant
+from simharness.services.consistency.observation import Observation, Visit
+from simharness.services.consistency.order import Order
+from simharness.services.consistency.serial_runs import SerialRuns
+from simharness.services.faults.variant_faults import faults_for, variants_at
+from simharness.services.shared.consistency_script import CheckOptions, Pacing
+from simharness.simulator.process_formats.consistency import Disturbance, TrialFault
+from simharness.simulator.process_formats.interactions import RequestEffect, Site
+from simharness.simulator.scenario.mutations import Triggered
+from simharness.support.units import NS_PER_MS
+
+_VARIANTS: Final[Mapping[tuple[Disturbance, str], FaultVariant]] = {
+    ("hold", "request"): FaultVariant.HELD_BRIEFLY,
+    ("hold", "statement"): FaultVariant.HELD_BRIEFLY,
+    ("lose_request", "request"): FaultVariant.REQUEST_LOST,
+    ("lose_reply", "reply"): FaultVariant.REPLY_LOST,
+    ("crash", "reply"): FaultVariant.DIES_AFTER,
+    ("crash", "statement"): FaultVariant.DIES_BEFORE,
+    ("crash", "change"): FaultVariant.DIES_BEFORE,
+}
+"""By the kind of fault and the type of site."""
+
+
+class TrialPoint(NamedTuple):
+    """One way to disturb one visit of a serial run."""
+
+    fault: TrialFault
+    visit: Visit
+    variant: FaultVariant
+    run: Observation
+    """The serial run that has the visit."""
+
+    def triggered(self, runs: SerialRuns, hold_ms: int = 0) -> tuple[Triggered, ...]:
+        """Return the entries of a scenario that inject the fault. Only a hold takes a duration."""
+        block = _block_of_all_peers(runs, self.run)
+        visit = self.visit
+        return faults_for(self.variant, visit.interaction, visit.nth, block, runs.scenario, hold_ms * NS_PER_MS)
+
+
+def hold_points(runs: SerialRuns, order: Order) -> list[TrialPoint]:
+    """Return where the first request of an order can be held: at its own visits, and at the writes of its jobs."""
+    run = runs.serial(order)
+    visits = [visit for visit in run.visits if not run.is_background(visit)]
+    if len(order.requests) > 1 and has_background_work(runs, order):
+        run = runs.serial(order, pacing=Pacing.SETTLED)
+        visits = [visit for visit in run.visits if not run.is_background(visit)]
+        visits += _background_writes(run, runs.options)
+    # A hold is not a fault that `faults=False` rules out: any network can be slow.
+    return list(_points(runs, run, visits, "hold", _block_of_all_peers(runs, run)))
+
+
+def fault_points(runs: SerialRuns, position: int, kind: Disturbance) -> list[TrialPoint]:
+    """Return where a kind of fault can hit the writes of one request and of its background work."""
+    run = runs.alone(position)
+    visits = [visit for visit in run.visits if visit.interaction.effect.can_write]
+    return list(_points(runs, run, visits, kind, run.block))
+
+
+def has_background_work(runs: SerialRuns, order: Order) -> bool:
+    """Tell whether a service may write after the answer to one of these requests. A worker that polls counts too."""
+    for position in order.requests:
+        run = runs.alone(position)
+        if any(visit.is_write and run.is_background(visit) for visit in _compared_visits(run, runs.options)):
+            return True
+    return False
+
+
+def compared_writes(run: Observation, options: CheckOptions) -> list[Visit]:
+    """Return the writes of a run that the check might notice."""
+    return [visit for visit in _compared_visits(run, options) if visit.is_write]
+
+
+def _compared_visits(run: Observation, options: CheckOptions) -> list[Visit]:
+    """Leave out the file changes that cannot matter, such as those of a log file."""
+    peers_with_sqlite = {visit.interaction.peer for visit in run.visits if visit.interaction.site.type == "statement"}
+    visits = []
+    for visit in run.visits:
+        # Only `observe` can show a file. And SQLite changes its files many times in one atomic commit.
+        sees_files = options.observes and visit.interaction.peer not in peers_with_sqlite
+        if sees_files or not visit.interaction.site.is_file:
+            visits.append(visit)
+    return visits
+
+
+def _background_writes(run: Observation, options: CheckOptions) -> list[Visit]:
+    """Return the first visit of each SQL statement that writes in the pause after the first request."""
+    first_visits: dict[Site, Visit] = {}
+    for visit in run.visits:
+        site = visit.interaction.site
+        is_sql = site.type == "statement" or site.other in options.sql_servers
+        is_in_pause = 0 < visit.after_ms - run.first.answers[0].after_ms < options.settle_ms
+        if is_sql and is_in_pause and visit.interaction.effect is RequestEffect.WRITE:
+            first_visits.setdefault(site, visit)
+    return list(first_visits.values())
+
+
+def _points(
+    runs: SerialRuns, run: Observation, visits: list[Visit], kind: Disturbance, block: Mapping[str, Any]
+) -> Iterator[TrialPoint]:
+    compared = set(_compared_visits(run, runs.options))
+    earlier_writes = 0
+    for visit in filter(compared.__contains__, visits):
+        site = visit.interaction.site
+        variant = _VARIANTS.get((kind, site.type))
+        if variant and variant in variants_at(visit.interaction, block, runs.scenario):
+            fault = TrialFault(kind=kind, site=site.listed, nth=visit.nth, write=earlier_writes + 1)
+            yield TrialPoint(fault, visit, variant, run)
+            earlier_writes += visit.interaction.effect.can_write
+
+
+def _block_of_all_peers(runs: SerialRuns, run: Observation) -> Mapping[str, Any]:
+    return {**run.block, "peers": list(runs.service_by_peer)}

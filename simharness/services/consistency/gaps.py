@@ -1,0 +1,68 @@
+"""Find the parts of a test that its consistency check does not cover, so that they are never silently green."""
+
+from collections.abc import Iterator
+from fnmatch import fnmatchcase
+
+from simharness.processes.protocols import http
+from simharness.services.consistency.answers import answer_text, redirects_to_login
+from simharness.services.consistency.fault_points import compared_writes, hold_points
+from simharness.services.consistency.order import Order
+from simharness.services.consistency.serial_runs import SerialRuns
+from simharness.services.shared.consistency_script import is_success
+
+
+def has_effect(runs: SerialRuns, position: int) -> bool:
+    """Tell whether a request that should write does change the state. One that need not write always passes.
+
+    The test may expect a refusal, as for the last seat. That request changes the state if it is sent earlier.
+    """
+    request = runs.requests[position]
+    name = runs.names[position]
+    if http.is_safe(request.method) or any(fnmatchcase(name, pattern) for pattern in runs.options.allow_no_effect):
+        return True
+    for start in range(position, 0, -1):
+        read = runs.serial(Order((position,), start)).first
+        (answer,) = read.answers
+        # A refusal can change the state too, through a session or an audit log.
+        if read.state and is_success(answer.status) and not redirects_to_login(request, answer):
+            return True
+    return False
+
+
+def gaps_of_test(runs: SerialRuns) -> Iterator[str]:
+    """Describe what the test does, or has turned off, that no trial covers."""
+    for peer in runs.baseline.other_servers:
+        yield f"the test's messages to `{peer}`, which are not HTTP. To test a command, start it with `world.run`"
+    if not runs.options.races:
+        yield "races (races=False)"
+    if not runs.options.faults:
+        yield "faults (faults=False)"
+
+
+def gaps_of_request(runs: SerialRuns, position: int) -> Iterator[str]:
+    """Describe what one request does that no trial covers."""
+    options = runs.options
+    name = runs.names[position]
+    run = runs.alone(position)
+    (answer,) = run.first.answers
+    is_refused = not is_success(answer.status) or redirects_to_login(runs.requests[position], answer)
+    if is_refused and http.is_safe(runs.requests[position].method):
+        yield f"a successful {name}, which answered {answer_text(answer)}"
+    if options.races and run.first.state and not hold_points(runs, Order.of(position)):
+        yield f"races inside {name}, which sends no statement that can be held"
+    for visit in compared_writes(run, options):
+        site = visit.interaction.site
+        if site.type == "request" and not (options.observes or site.other in options.sql_servers):
+            yield f"the state of `{site.other}` (observe=)"
+
+
+def busy_services(runs: SerialRuns, position: int) -> list[str]:
+    """Return the services that get a message, or write something, after a request. A worker that only polls is not busy."""
+    services = [runs.service_by_peer[runs.requests[position].peer]]
+    for visit in runs.alone(position).visits:
+        site = visit.interaction.site
+        if site.type == "request":
+            services.append(site.other)
+        if visit.is_write:
+            services.append(site.service)
+    return list(dict.fromkeys(services))
