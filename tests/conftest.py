@@ -17,7 +17,8 @@ from tests.chromium import browser  # noqa: F401  # a fixture
 from tests.cli.support import Terminal
 from tests.documents import ROOT
 
-collect_ignore = ["benchmarks/deployments"]  # projects of their own, which need other packages
+# These are projects of their own, which need other packages.
+collect_ignore = ["benchmarks/deployments", "benchmarks/textbook/project"]
 
 _EXTRAS = tomllib.loads(ROOT.joinpath("pyproject.toml").read_text("utf-8"))["project"]["optional-dependencies"]
 _LACKS_EXTRA = unmet_requirements(_EXTRAS["test"])

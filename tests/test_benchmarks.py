@@ -10,6 +10,7 @@ from tests.benchmarks.__main__ import BENCHMARKS
 from tests.benchmarks.existing_suites import Result, read_results
 from tests.benchmarks.false_deaths import disturbed, mistakes
 from tests.benchmarks.measuring import Scale
+from tests.benchmarks.textbook.outcomes import Cause, Failure, Outcome, Search, Variant, outcome_of
 
 
 @pytest.mark.slow
@@ -53,6 +54,29 @@ def test_outcomes_of_a_suite_are_read(tmp_path: Path) -> None:
         "a::xfails": Result("xfailed", "known", 0),
         "a::hangs": Result("not simulated", "not simulated: it hangs", 0),
     }
+
+
+@pytest.mark.parametrize(
+    ("exit_status", "verdict", "trials_run", "causes", "of_bug", "of_twin"),
+    [
+        (0, "Pass", 9, [], Outcome.MISSED, Outcome.GREEN),
+        (0, "Pass", 8, [], Outcome.INCOMPLETE, Outcome.INCOMPLETE),
+        (1, "Pass", 9, [], Outcome.ERROR, Outcome.ERROR),
+        (1, "Fail", 9, [Cause.FAULT, Cause.RACE], Outcome.FOUND, Outcome.RACE_ALARM),
+        (1, "Fail", 9, [Cause.FAULT], Outcome.FOUND, Outcome.FAULT_ALARM),
+        (1, "Fail", 8, [Cause.FAULT], Outcome.FOUND, Outcome.INCOMPLETE),
+        (1, "Fail", 0, [Cause.BASELINE], Outcome.ERROR, Outcome.ERROR),
+        (1, "Fail", 9, [Cause.SIMULATOR], Outcome.ERROR, Outcome.ERROR),
+        (1, "Inconclusive", 0, [], Outcome.INCONCLUSIVE, Outcome.INCONCLUSIVE),
+        (1, "Unfinished", 0, [], Outcome.ERROR, Outcome.ERROR),
+    ],
+)
+def test_textbook_outcomes(exit_status, verdict, trials_run, causes, of_bug, of_twin) -> None:
+    """Only a finding of a trial counts as found, and only a Pass of the whole list as green."""
+    failures = [Failure(cause, "headline") for cause in causes]
+    search = Search(exit_status, verdict, trials_run, trials_listed=9, failures=failures)
+    assert outcome_of(Variant.BUG, search) is of_bug
+    assert outcome_of(Variant.TWIN, search) is of_twin
 
 
 @pytest.mark.parametrize("name", BENCHMARKS)
