@@ -1,23 +1,21 @@
 """Masks, the comparison of states, and what an oracle allows."""
 
 from collections import Counter
+from datetime import UTC, datetime
+from email.utils import formatdate
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from simharness.processes.shared.table_changes import State, TableChanges
-from simharness.services.consistency.conductor import Allowed, Oracle
-from simharness.services.consistency.states import (
-    adds_up,
-    differences,
-    learn_masks,
-    mask_name,
-    unstable_tables,
-    without_ignored,
-)
+from simharness.services.consistency.differences import differences, unstable_tables
+from simharness.services.consistency.masks import Mask, adds_up, learn_masks
+from simharness.services.consistency.observation import StateRead
+from simharness.services.consistency.oracle import Allowed, Oracle
+from simharness.services.consistency.states import without_ignored
 from simharness.services.guest.consistency.observed_state import ObservedState
-from simharness.simulator.process_formats.consistency import Inconsistency
+from simharness.services.shared.consistency_script import HttpAnswer
 
 _VALUES = st.sampled_from([None, 0, 1, "1"])
 _TABLES = st.dictionaries(st.integers(1, 4), st.tuples(_VALUES, _VALUES)).map(
@@ -30,7 +28,7 @@ def change(before: list[dict], after: list[dict]) -> State:
 
 
 def subjects(actual: State, expected: State, masks=()) -> list[str]:
-    return [subject for row in differences(actual, expected, list(masks)) for subject in row.subjects]
+    return [subject for row in differences(actual, expected, list(masks), 120) for subject in row.subjects]
 
 
 @given(_TABLES, _TABLES, _TABLES)
@@ -50,8 +48,9 @@ def test_a_difference_in_a_document_shows_only_its_fields() -> None:
     def state(at: int, **tree: int | None) -> State:
         return change([], [{"id": 1, "doc": {"at": at, "body": "x" * 500, "tree": {"depth": 3, **tree}}}])
 
-    (row,) = differences(state(1, n=0, new=None), state(2, n=1), [("t", "doc", "at")])
-    assert (row.actual, row.expected) == ({"doc": '{"tree": {"n": 0, "new": null}}'}, {"doc": '{"tree": {"n": 1}}'})
+    (row,) = differences(state(1, n=0, new=None), state(2, n=1), [Mask(("t", "doc", "at"))])
+    assert row.actual == {"doc.tree.n": "0", "doc.tree.new": "NULL"}
+    assert row.expected == {"doc.tree.n": "1", "doc.tree.new": "absent"}
 
 
 def test_a_mask_covers_one_path_of_a_document() -> None:
@@ -59,8 +58,8 @@ def test_a_mask_covers_one_path_of_a_document() -> None:
         return change([], [{"id": 1, "doc": f'{{"by": {{"{token}": {count}}}, "at": "{token}"}}'}])
 
     masks = list(learn_masks(state("x", 1), state("y", 1)))
-    assert [mask_name(mask)[1] for mask in masks] == ["doc.by.(keys)", "doc.at"]
-    assert [subjects(state("z", count), state("x", 1), masks) for count in (1, 2)] == [[], ["t.doc"]]
+    assert [mask.name[1] for mask in masks] == ["doc.by.(keys)", "doc.at"]
+    assert [subjects(state("z", count), state("x", 1), masks) for count in (1, 2)] == [[], ["t.doc.by"]]
 
 
 def test_the_order_of_an_array_counts_unless_it_is_noise() -> None:
@@ -79,7 +78,7 @@ def test_a_counter_moves_by_the_same_amount_each_time(values, is_counter) -> Non
 
 def test_no_mask_explains_another_number_of_rows() -> None:
     one, two = change([], [{"id": 1}]), change([], [{"id": 2}, {"id": 3}])
-    assert (list(learn_masks(one, two)), unstable_tables(one, two, [("t", "id")])) == ([], ["t"])
+    assert (list(learn_masks(one, two)), unstable_tables(one, two, [Mask(("t", "id"))])) == ([], ["t"])
 
 
 def test_an_ignored_column_leaves_the_others() -> None:
@@ -112,6 +111,44 @@ def test_one_noisy_key_of_observe_masks_no_other() -> None:
 def test_the_answers_decide_which_states_are_allowed(names, statuses, allowed) -> None:
     states = [change([], [{"id": number} for number in range(count)]) for count in range(4)]
     orders = [(), (0,), (0, len(names) - 1)]
-    oracle = Oracle("x", list(names), None, list(map(Allowed, orders, states)), {}, [])
-    verdicts = [oracle.judge(state, statuses, ()) for state in states]
-    assert [count for count, verdict in enumerate(verdicts) if not isinstance(verdict, Inconsistency)] == allowed
+    oracle = Oracle(title="x", names=list(names), allowed=list(map(Allowed, orders, states)))
+    verdicts = [oracle.judge(StateRead(state, list(map(HttpAnswer, statuses)))) for state in states]
+    assert [count for count, verdict in enumerate(verdicts) if verdict.inconsistency is None] == allowed
+
+
+@pytest.mark.parametrize(
+    "as_time",
+    [
+        lambda seconds: seconds,
+        lambda seconds: seconds * 1_000,
+        lambda seconds: f"{seconds}.25",
+        lambda seconds: datetime.fromtimestamp(seconds, UTC).isoformat(),
+        lambda seconds: datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%d %H:%M:%S"),
+        lambda seconds: formatdate(seconds, usegmt=True),
+    ],
+)
+def test_a_masked_time_keeps_its_size(as_time) -> None:
+    def expires_after(seconds: int) -> State:
+        return change([], [{"id": 1, "expires": as_time(1_700_000_000 + seconds)}])
+
+    masks = list(learn_masks(expires_after(0), expires_after(2)))
+    assert subjects(expires_after(70), expires_after(0), masks) == []
+    assert subjects(expires_after(3_600), expires_after(0), masks) == ["t.expires"]
+
+    masks += learn_masks(expires_after(0), expires_after(900))  # it turns out to have jitter
+    assert subjects(expires_after(3_600), expires_after(0), masks) == []
+
+
+def test_equal_rows_are_counted() -> None:
+    def cart(mugs: int) -> State:
+        return {"cart": TableChanges(added=[{"value": "mug"}] * mugs)}
+
+    (row,) = differences(cart(1), cart(3), ())
+    assert (row.subjects, row.counts) == (["missing rows in cart"], (1, 3))
+
+
+def test_a_long_value_is_shown_at_its_difference() -> None:
+    one, other = [change([], [{"id": 1, "page": f"{'x' * 1_000} total: {total}"}]) for total in (170, 200)]
+    (row,) = differences(one, other, ())
+    assert row.actual is not None
+    assert row.actual["page"].endswith('total: 170"')

@@ -27,6 +27,7 @@ from simharness.services.guest.consistency.sql_clients import SqlError
 from simharness.services.guest.consistency.sqlite_state import sqlite_readers
 from simharness.services.guest.peer_channel import call, record, record_return
 from simharness.services.shared.consistency_script import (
+    CHECK,
     RETRY_PAUSES,
     CheckOptions,
     HttpAnswer,
@@ -140,8 +141,10 @@ class ConsistencyBlock:
         if is_cut_off:
             try:
                 self._run_script()
-            except (SqlError, ArgumentError) as unreadable:
+            except SqlError as unreadable:
                 refuse(str(unreadable))
+            except ArgumentError as unusable:
+                refuse(str(unusable).removeprefix(f"{CHECK}: "))  # the search adds that name again
             except Exception as script_error:  # noqa: BLE001  # the function could catch it
                 if script_error.__context__ is error:  # the request that was cut off is not its cause
                     script_error.__context__ = None

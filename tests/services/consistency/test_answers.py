@@ -1,0 +1,67 @@
+"""The rules for the answers of a race, and the replay of recorded requests."""
+
+import pytest
+
+from simharness.services.consistency.answers import SerialAnswers, redirects_to_login
+from simharness.services.guest.consistency.replay import Rebinding, Response
+from simharness.services.shared.consistency_script import HttpAnswer, HttpRequest
+
+DONE = HttpAnswer(302, location="/orders/7/done")
+EXPIRED = HttpAnswer(302, location="/expired")
+
+
+def answers(*given: int | HttpAnswer) -> list[HttpAnswer]:
+    return [HttpAnswer(answer) if isinstance(answer, int) else answer for answer in given]
+
+
+def post(path: str, response: bytes = b"") -> HttpRequest:
+    data = f"POST {path} HTTP/1.1\r\nHost: web\r\n\r\n".encode()
+    return HttpRequest(peer="web", port=80, method="POST", path=path, data=data, response=response)
+
+
+@pytest.mark.parametrize(
+    ("serial", "race", "subject"),
+    [
+        ((200, 410), (200, 200), "too many successes"),
+        ((200, 410), (410, 200), None),
+        ((200, 200), (200, 409), None),
+        ((200, 200), (503, 429), None),
+        ((201, 409), (201, 500), "status 500"),
+        ((200, 200), (0, 200), "no answer"),
+        ((201, 500), (500, 201), None),
+        ((DONE, EXPIRED), (DONE, HttpAnswer(302, location="/orders/8/done")), "too many successes"),
+        ((DONE, 200), (DONE, DONE), "too many successes"),
+        ((DONE, DONE), (DONE, 200), None),
+    ],
+)
+def test_the_answers_to_a_request_that_is_sent_twice(serial, race, subject) -> None:
+    difference = SerialAnswers(answers(*serial), answers(*serial[::-1])).difference(answers(*race))
+    assert (difference and difference.subject) == subject
+
+
+def test_one_delete_may_succeed_twice() -> None:
+    serial = SerialAnswers(answers(204, 404), answers(404, 204), is_repeated_delete=True)
+    assert serial.difference(answers(204, 204)) is None
+    assert serial.difference(answers(204, 500)) is not None
+
+
+@pytest.mark.parametrize(
+    ("location", "is_login"),
+    [
+        ("/login?next=/cart/add", True),
+        ("/login?next=%2Fcart%2Fadd%3Fitem%3D1&lang=en", True),
+        ("/auth?back=http://web/cart/add", True),
+        ("/cart/add", False),
+        ("/login?next=/cart", False),
+    ],
+)
+def test_a_redirect_to_the_login_leads_back_to_the_request(location, is_login) -> None:
+    assert redirects_to_login(post("/cart/add?item=1"), HttpAnswer(302, location=location)) == is_login
+
+
+def test_a_later_request_gets_the_ids_of_the_prelude() -> None:
+    old, new = "3f2a9c1e-77aa", "b81d04f6-12cc"
+    recorded = f'HTTP/1.1 201 Created\r\nTransfer-Encoding: chunked\r\n\r\n16\r\n{{"id":"{old}"}}\r\n0\r\n\r\n'
+    rebinding = Rebinding()
+    rebinding.learn(post("/orders", recorded.encode()), Response(201, body=f'{{"id":"{new}"}}'.encode()))
+    assert rebinding.apply(post(f"/orders/{old}/pay")).data == post(f"/orders/{new}/pay").data
