@@ -6,7 +6,8 @@ So we hook the ways of writing a traceback, and treat the error as unhandled.
 
 An error is only listed in the report, without failing the run, if:
 
-- the program's own code has caught it, or logs it;
+- the program's own code has caught it, or logs it, unless a catch-all handler has swallowed a
+  programming error (`catch_all.py`);
 - it is logged below the level `ERROR`, or only formatted, for example to be stored with a job;
 - it is an outage error inside the library, as when a client of a server disconnects.
 """
@@ -17,6 +18,7 @@ import traceback
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from simharness.processes.guest.catch_all import is_swallowed_mistake
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.hooks import after_import, before, replace
 from simharness.processes.guest.outage_errors import is_outage_error
@@ -49,13 +51,15 @@ def install(failures: Failures) -> None:
 
 
 def _is_unhandled(error: BaseException, stack: Sequence[SourceLine], writer: SourceLine) -> bool:
-    """Return whether only a library has dealt with an error. `writer` is the line that logs it."""
+    """Return whether the code that logs an error cannot have expected it. `writer` is the line that logs it."""
     # A traceback begins where its error was caught. A lower origin is closer to the user's code.
     handler_origin = min(stack[0].origin, writer.origin)
     if frames.nearest(stack).origin < handler_origin:
         return True  # the error escaped from code that the library had called
     is_handled_by_library = handler_origin > CodeOrigin.ENTRY_PACKAGE
-    return is_handled_by_library and not is_outage_error(error)
+    if is_handled_by_library:
+        return not is_outage_error(error)
+    return is_swallowed_mistake(error)
 
 
 def _watch_logging(report_error: Callable[..., None]) -> None:
@@ -65,7 +69,11 @@ def _watch_logging(report_error: Callable[..., None]) -> None:
         # This is the only method that every call of a logger reaches, also if the program has switched the logger off.
         is_enabled = is_enabled_for(logger, level)
         if is_enabled or level >= logging.ERROR:
-            report_error(_logged_error(), is_severe=level >= logging.ERROR)
+            is_severe = level >= logging.ERROR
+            error = _logged_error()
+            if error is None and is_severe:
+                error = _mistake_logged_as_text()
+            report_error(error, is_severe=is_severe)
         return is_enabled
 
     replace(logging.Logger, "isEnabledFor", watched_is_enabled_for)
@@ -83,6 +91,19 @@ def _logged_error() -> object:
     if exc_info or any(_TRACEBACK_HEADER in text for text in strings):
         return sys.exception()
     return None
+
+
+def _mistake_logged_as_text() -> BaseException | None:
+    """Return the programming error that the program's catch-all handler logs without a traceback, or None.
+
+    The usual form is `except Exception as error: log.error(f"failed: {error}")`.
+    """
+    error = sys.exception()
+    if error is None or not running_log_call():
+        return None
+    stack = frames.lines_of(error)
+    is_caught_by_program = bool(stack) and stack[0].is_own
+    return error if is_caught_by_program and is_swallowed_mistake(error) else None
 
 
 def _watch_printing(report_error: Callable[..., None]) -> None:

@@ -158,10 +158,15 @@ def _classify_error(error: BaseException, groups: Sequence[BaseException]) -> Me
 
 def _has_mistake(error: BaseException) -> bool:
     """Tell whether an error is, wraps or has replaced a programming error."""
+    return bool(mistakes_in(error))
+
+
+def mistakes_in(error: BaseException) -> list[BaseException]:
+    """Return the programming errors among an error and the errors that it wraps or has replaced."""
     related_errors = [error]
     for outer in related_errors:  # the list grows during the loop
         related_errors += [inner for inner in _underlying_errors(outer) if not _is_among(inner, related_errors)]
-    return any(map(_is_mistake, related_errors))
+    return [related for related in related_errors if _is_mistake(related)]
 
 
 def _is_mistake(error: BaseException) -> bool:
@@ -215,12 +220,13 @@ def _is_expected(miss: BaseException, error: BaseException) -> bool:
     for block in statements_in(frame.f_code.co_filename, ast.Try, ast.TryStar):
         if not any(spans(statement, caught_at.tb_lineno) for statement in block.body):
             continue
-        if any(spans(handler, error_line) and not _reraises(handler) for handler in block.handlers):
+        if any(spans(handler, error_line) and not reraises(handler) for handler in block.handlers):
             return True
     return False
 
 
-def _reraises(handler: ast.ExceptHandler) -> bool:
+def reraises(handler: ast.ExceptHandler) -> bool:
+    """Tell whether an `except` block ends by raising its error again."""
     return ast.unparse(handler.body[-1]) in ("raise", f"raise {handler.name}")
 
 

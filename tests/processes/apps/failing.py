@@ -355,7 +355,7 @@ async def cancelled_then_read():
 
 async def gathered_errors():
     for error in await asyncio.gather(fail_later(), asyncio.to_thread(fail), return_exceptions=True):
-        logging.error("failed", exc_info=error)
+        logging.warning("failed", exc_info=error)
 
 
 async def cancelled_before_start():
@@ -457,7 +457,7 @@ def first_error_of_map():
 def job_read_later():
     job = ThreadPoolExecutor().submit(fail)
     time.sleep(5)
-    logging.error("failed", exc_info=job.exception())
+    logging.warning("failed", exc_info=job.exception())
 
 
 # --- ends ------------------------------------------------------------------------------------------------------------
