@@ -9,14 +9,18 @@ The *command* is the peer's first process, `main`, with all its descendants. The
 - A non-zero status is a failure, unless the scenario's signal killed the command, a Python process
   exited in its handler for that signal, or Python has already reported the error. Other processes
   fail the run by their status only if they crash, as with SIGSEGV.
+- Only `main` gets the stop signal. If it is a script that does not pass the signal on, or does not
+  wait, the server is killed before its shutdown code has run. A Pass lists such a server.
 """
 
 import os
 import signal
 from typing import TYPE_CHECKING, Final
 
-from simharness.processes.tracer.threads import Process, Thread
+from simharness.processes.tracer.threads import Process, Thread, signal_bit
 from simharness.simulator.process_formats.program_events import (
+    PROGRAM_ERROR_TOLERATED,
+    Excuse,
     Symptom,
 )
 
@@ -98,6 +102,27 @@ class CommandOutcome:
         if has_failed or fatal_signal in _CRASH_SIGNALS:
             self._record_failed_end(process, fatal_signal, exit_code)
 
+    def report_untested_shutdowns(self) -> None:
+        """Before all processes are killed, list those that have not been able to handle the stop signal."""
+        stop_signal = self._machine.start.stop_signal
+        if self.sent_signal != stop_signal:
+            return
+        signal_name = signal.Signals(stop_signal).name
+        for process in self._machine.processes.alive:
+            # A forked worker inherits the handler of its server, which decides when to stop the worker.
+            is_worker = process.parent is not None and not process.has_executed
+            if is_worker or not _handles_signal(process, stop_signal):
+                continue
+            if not process.received_signals & signal_bit(stop_signal):
+                summary = f"missing {signal_name} for {process.name}"
+            elif self._has_stopped:
+                summary = f"early kill of {process.name} after {signal_name}"
+            else:
+                continue  # its grace period is over, so the test has asked for this kill
+            self._machine.log.add(
+                PROGRAM_ERROR_TOLERATED, error=summary, signature=summary, traceback="", excuse=Excuse.SHUTDOWN_UNTESTED
+            )
+
     def _is_expected_end(self, process: Process, fatal_signal: int, exit_code: int) -> bool:
         """Return whether the scenario asked for this end, or its cause was already reported."""
         if fatal_signal:
@@ -118,3 +143,9 @@ class CommandOutcome:
             cause = f"ended with {name}"
         symptom = None if fatal_signal or self._exits_after_bug else Symptom.EXIT_STATUS
         self._machine.output.add_failure(name, f"{process.name} {cause}", shows_output=True, symptom=symptom)
+
+
+def _handles_signal(process: Process, number: int) -> bool:
+    """Return whether a process has a handler for a signal, or blocks it in order to read it with `sigwait` or a signalfd."""
+    masks = process.threads[0].signal_masks()
+    return bool((masks.caught | masks.blocked) & signal_bit(number))

@@ -197,6 +197,7 @@ class Excuse(StrEnum):
     ALSO_SERIAL = "also raised when the requests run one after the other"
     CUT_OFF = "a trial has cut the test function off"
     AS_ON_LINUX = "write refused as on Linux"
+    SHUTDOWN_UNTESTED = "its shutdown is not tested; start it with `exec`, or pass the signal on and wait"
 
 
 def as_logged(kind_tag: str, event: Mapping[str, Any]) -> Mapping[str, Any]:

@@ -51,6 +51,31 @@ def test_a_fault_of_the_machine(settings: Any, faults: tuple[fault.Mutation, ...
     assert (ran.printed(), ran.failures()) == (["start False False", *lines], [])
 
 
+SERVER = """sh -c 'trap "sleep 1; exit" TERM; while :; do sleep 0.5; done'"""
+STOP = (fault.ProcessSignal(**AT),)
+
+
+@pytest.mark.parametrize(
+    ("script", "faults", "listed"),
+    [
+        (f"{SERVER}; echo stopped", STOP, ["missing SIGTERM for sh"]),
+        (f"trap exit TERM; {SERVER} & wait", STOP, ["missing SIGTERM for sh"]),
+        (f"trap : TERM; {SERVER}; :", (fault.ProcessSignal(**AT, grace_ns=S),), ["missing SIGTERM for sh"]),
+        (f"trap 'kill $!; exit' TERM; {SERVER} & wait", STOP, ["early kill of sh after SIGTERM"]),
+        (f"trap 'kill $!; wait' TERM; {SERVER} & wait; :", STOP, []),
+        (f"exec {SERVER}", STOP, []),
+        (f"{SERVER}; echo stopped", (fault.ProcessExit(**AT),), []),
+        ("sleep 9; echo stopped", STOP, []),
+    ],
+    ids=["no exec", "exits in trap", "grace period", "does not wait", "forwards", "exec", "crash", "no handler"],
+)
+def test_a_shutdown_that_a_script_prevents_is_listed(
+    script: str, faults: tuple[fault.Mutation, ...], listed: list[str]
+) -> None:
+    ran = run({"a": shell(script)}, mutations=faults, seconds=4)
+    assert [event["signature"] for event in ran.of("a", "ProgramErrorTolerated")] == listed
+
+
 def test_a_kill_is_a_power_cut_on_request(settings: Any) -> None:
     kill = fault.PeerKill(at_ns=100 * MS, peer="a")
     peers = {"a": settings("watch", power_loss=True), "b": shell("true")}

@@ -65,6 +65,8 @@ def notify(process: Process, number: int = 0) -> None:
     if number == signal.SIGKILL:
         machine.processes.reap(process)
         return
+    if number:
+        process.received_signals |= signal_bit(number)
     process.may_have_signal = True
     # A process-wide signal goes to the first thread that does not block it.
     claimed = 0
