@@ -69,4 +69,6 @@ class SqliteReply(msgspec.Struct, frozen=True):
     changes: State = {}
     tables: list[str] = []
     """The names of all tables, changed or not. It is set together with `changes`."""
+    used: dict[str, bool] = {}
+    """For the path of each database that the peer has used in this run, whether it wrote it. It is set with `changes`."""
     error: str = ""

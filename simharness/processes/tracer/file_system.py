@@ -41,7 +41,7 @@ from simharness.processes.tracer import system_files
 from simharness.processes.tracer.abi.fcntl import AT_FDCWD
 from simharness.processes.tracer.abi.native import ARCHITECTURE, NUMBER
 from simharness.processes.tracer.calls.action import RUN, RUN_FREE, CallAction
-from simharness.processes.tracer.shared import site_hook
+from simharness.processes.tracer.shared import site_hook, sqlite_use
 from simharness.processes.tracer.shared.input_recorder import InputRecorder
 from simharness.processes.tracer.shared.overlay import Overlay
 from simharness.processes.tracer.shared.peer_disk import VOLATILE
@@ -418,12 +418,23 @@ class FileSystem:
         if not self.is_private(link):
             return RUN_FREE if thread.call_name == "mmap" else RUN
         self.note_changed(link)
+        if thread.call_name in sqlite_use.WRITE_CALLS:
+            self._disk.sqlite_use.note_write(self.guest_path(link))
         # On tmpfs, writing through a mapping does not update the real mtime, so `PeerDisk.restore`
         # would consider the file unchanged.
         if thread.call_name == "mmap":
             with suppress(OSError):
                 os.utime(link)
         return RUN
+
+    def note_lock(self, thread: Thread, descriptor: int, offset: int) -> None:
+        """Remember that a guest uses an SQLite database, if the offset of its record lock shows that."""
+        if offset != sqlite_use.PENDING_BYTE:
+            return
+        real = link_of(thread, descriptor)
+        # All peers really share any other file, such as one in a `writable` directory.
+        if self.is_private(real) or self.overlay.covers(real):
+            self._disk.sqlite_use.note_lock(self.guest_path(real))
 
     def note_opened(self, location: Location) -> None:
         """Remember a real file, so that the engine notices an edit of it."""

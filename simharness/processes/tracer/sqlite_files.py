@@ -21,6 +21,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
 
+import msgspec
+
 from simharness.processes.disk.disk_calls import PROJECT_CHANGES
 from simharness.processes.shared.table_changes import SqliteReply, State, TableChanges, TableRow
 from simharness.processes.tracer.shared.peer_disk import PeerDisk, walk
@@ -74,7 +76,8 @@ def read(disk: PeerDisk, request: AskSqlite, scratch: Path) -> SqliteReply:
             tables[name] = _read_versions(baseline.get(name, {}), current.get(name, {}), scratch)
     except (OSError, sqlite3.Error) as error:
         return SqliteReply(error=f"{name}: {getattr(error, 'strerror', error)}")
-    return _compare_tables(tables)
+    used = {printable(path): is_written for path, is_written in disk.sqlite_use.is_written.items()}
+    return msgspec.structs.replace(_compare_tables(tables), used=used)
 
 
 def _read_versions(old: _DatabaseCopy, new: _DatabaseCopy, scratch: Path) -> _Versions:

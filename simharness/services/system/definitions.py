@@ -14,6 +14,7 @@ from graphlib import CycleError, TopologicalSorter
 from inspect import Parameter, isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, signature, unwrap
 from itertools import product
 from os import PathLike
+from pathlib import PurePath
 from types import FunctionType
 from typing import Any, Final, Literal, get_args
 
@@ -83,6 +84,7 @@ class Service:
     stop_grace_seconds: int | None
     faults: bool
     file_faults: bool
+    private_sqlite: tuple[str, ...]
     executable: bool
     install: str
     settings: Mapping[str, Any]
@@ -213,6 +215,7 @@ def service(
     stop_grace_seconds: int | None = None,
     faults: bool = True,
     file_faults: bool = True,
+    private_sqlite: str | Sequence[str] = (),
     ready_seconds: int = 30,
     executable: bool = False,
     install: str = "",
@@ -236,6 +239,8 @@ def service(
             With None, a shutdown that hangs fails the test.
         faults: Whether `world.faults` may hit it. Pass False for a stub.
         file_faults: Whether the search tries a crash at each file change. Defaults to False for presets.
+        private_sqlite: The SQLite files of which each peer should have its own, such as `cache.db` or `*.db`.
+            A consistency check refuses any other file that one peer writes and another uses.
         ready_seconds: The test fails if the service is not ready within this many virtual seconds.
         executable: Run the system as Linux executables. Pass True if Python code starts processes or opens sockets from C.
         install: How to install the command. If given, a missing command skips the test instead of failing it.
@@ -265,6 +270,9 @@ def service(
     _require(is_valid_grace, "stop_grace_seconds", f"an integer from 1 to {_MAX_GRACE_SECONDS}, or None")
     _require(isinstance(faults, bool), "faults", "True or False; `world.faults` chooses the kinds")
     _require(isinstance(file_faults, bool), "file_faults", "True or False")
+    private_files = as_tuple(private_sqlite, "private_sqlite")
+    are_paths = all(isinstance(pattern, str) and PurePath(pattern).parts for pattern in private_files)
+    _require(are_paths, "private_sqlite", 'a list of paths or patterns, such as ["cache.db"]')
     for name in settings:
         _check_setting_name(name)
     return Service(
@@ -281,6 +289,7 @@ def service(
         stop_grace_seconds=stop_grace_seconds,
         faults=faults,
         file_faults=file_faults,
+        private_sqlite=private_files,
         executable=executable,
         install=install,
         settings=settings,

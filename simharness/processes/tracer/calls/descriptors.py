@@ -387,6 +387,8 @@ _KERNEL_COMMANDS: Final = (
 
 @handles("fcntl")
 def _fcntl(thread: Thread, descriptor: Int, command: Int, argument: int) -> HandlerResult:
+    if command in {F_SETLK, F_SETLKW, F_OFD_SETLK, F_OFD_SETLKW}:
+        thread.machine.files.note_lock(thread, descriptor, Flock.read(thread, argument).start)
     if command in {F_SETLKW, F_OFD_SETLKW}:
         return thread.retry()
     if command in {F_GETLK, F_OFD_GETLK}:

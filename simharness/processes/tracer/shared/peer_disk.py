@@ -21,6 +21,7 @@ from simharness.processes.disk.disk_calls import ProgramDisk
 from simharness.processes.disk.power_loss import Loss
 from simharness.processes.shared.process_protocol import WALL_START_NS
 from simharness.processes.tracer.shared.protocol import HOME, Image
+from simharness.processes.tracer.shared.sqlite_use import SqliteUse
 
 INSTALLED_NS: Final = WALL_START_NS - 7_200 * 1_000_000_000
 """The simulated mtime of the files that are copied from the host. It is earlier than any `setup` step."""
@@ -83,6 +84,7 @@ class PeerDisk:
         """
         self.sqlite_copies: list[dict[str, dict[str, bytes]]] = []
         """What `sqlite_files.read` has copied in this run."""
+        self.sqlite_use = SqliteUse()
         self._records: dict[FileKey, FileRecord] = {}
         self._last_inode_number = 1
         self._sources: dict[str, str] = {}
@@ -146,6 +148,7 @@ class PeerDisk:
         self.calls.log.restart()
         self.calls.temporary_paths.clear()
         self.sqlite_copies.clear()
+        self.sqlite_use = SqliteUse()
 
     def _recreate(self, path: str, source: str) -> None:
         """Copy a missing path from the image. Of several hard links, only the first is a copy."""
