@@ -24,10 +24,10 @@ def run(bank: Path, *words: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run([sys.executable, "-m", *words], cwd=bank, capture_output=True, text=True, check=False)
 
 
-def search(bank: Path, test: str, *options: str) -> tuple[dict, str]:
+def search(bank: Path, test: str, *options: str, module: str = "cases.py") -> tuple[dict, str]:
     shutil.rmtree(bank / ".simharness/known", ignore_errors=True)
     done = run(
-        bank, "pytest", f"cases.py::{test}", "--hypothesis-seed=0", "--sim-jobs=1", "--sim-json=../out.json", *options
+        bank, "pytest", f"{module}::{test}", "--hypothesis-seed=0", "--sim-jobs=1", "--sim-json=../out.json", *options
     )
     (record,) = json.loads(bank.with_name("out.json").read_text())["searches"]
     return record, done.stdout
@@ -93,6 +93,36 @@ def test_each_finding_is_reported_once(bank: Path, test: str, signatures: list[s
 )
 def test_it_says_what_it_could_not_check(bank: Path, test: str, verdict: str, message: str) -> None:
     record, text = search(bank, test)
+    assert (record["verdict"], message in text) == (verdict, True), text
+
+
+@pytest.mark.parametrize(
+    ("test", "signature"),
+    [
+        ("test_one_request[one_time_link]", "POST /one_time_link twice: too many successes"),
+        at_night("test_one_request[sign_up]", "POST /sign_up twice: status 500"),
+        at_night("test_one_request[renew]", "POST /renew twice: members.expires"),
+        at_night("test_dependent_pair", "POST /pay/* with POST /pay/* #2: members.days"),
+        at_night("test_read_skew", "POST /give_days with GET /total_days: response to GET /total_days.body.total"),
+        at_night("test_accepts_one_path", "POST /view twice: members.data.credit"),
+    ],
+)
+def test_plausible_tables_hide_no_bug(bank: Path, test: str, signature: str) -> None:
+    record, text = search(bank, test, "-x", module="club_cases.py")
+    assert [failure["signature"] for failure in record["failures"]] == [signature], text
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("test", "verdict", "message"),
+    [
+        ("test_second_request_does_nothing[private]", "Inconclusive", "POST /private, which answered 302 to /login,"),
+        ("test_second_request_does_nothing[search]", "Pass", "Not tried: faults (faults=False).\n"),
+        ("test_observe_after_keep_alive", "Pass", "Ran all"),
+    ],
+)
+def test_each_request_must_do_something(bank: Path, test: str, verdict: str, message: str) -> None:
+    record, text = search(bank, test, module="club_cases.py")
     assert (record["verdict"], message in text) == (verdict, True), text
 
 

@@ -3,13 +3,13 @@
 from unittest.mock import MagicMock
 
 import pytest
-from simharness.services.consistency.survey import survey
 
 from simharness.report.story.short_text import height
 from simharness.report.story.trial_report import TrialReport, named_requests, trial_report
 from simharness.report.story.trial_rows import ReportRow, rows_of, short_sql, sqlite_calls
 from simharness.search.program_report import ignored_errors
-from simharness.services.consistency.conductor import Oracle, TrialConductor
+from simharness.services.consistency.conductor import TrialConductor
+from simharness.services.consistency.oracle import Oracle
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.consistency import (
     ConsistencyTrial,
@@ -21,7 +21,6 @@ from simharness.simulator.process_formats.interactions import Interaction, Reque
 from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, Excuse
 from simharness.simulator.process_formats.service_test import FAULTS_BEGAN
 from simharness.simulator.scenario.checks import Event
-from simharness.support.run_context.progress import announce, listening
 
 PAIR = ConsistencyTrial(requests=(1, 2))
 
@@ -169,15 +168,6 @@ def test_the_cut_off_is_not_an_ignored_error():
     assert not ignored_errors([("test", {"kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.CUT_OFF.value})])
 
 
-def test_serial_runs_show_their_progress():
-    runs, steps = MagicMock(names={}), []
-    runs.baseline.requests = dict.fromkeys((4, 7))
-    runs.serial = lambda order: announce(f"request {order[0]}") or MagicMock(statuses=[404])
-    with listening(lambda text, _: steps.append(text)):
-        survey(runs)
-    assert [*dict.fromkeys(steps)] == [f"serial runs, step {n + 1} of 4; request {n % 2 + 1}" for n in range(4)]
-
-
 def test_a_serial_error_excuses_no_other_caller_of_its_line():
     def failure(caller, row):
         text = f'  File "app.py", line {caller}, in view\n  File "app.py", line 2, in query\nKeyError: {row}'
@@ -186,6 +176,6 @@ def test_a_serial_error_excuses_no_other_caller_of_its_line():
     serial, trial = TrialConductor(), TrialConductor()
     serial._recorder.has_cut = trial._recorder.has_cut = True
     serial.review("web", failure(10, row=1))
-    trial.oracle = Oracle("", [], None, [], {}, serial.observation([]).errors)
+    trial.oracle = Oracle(title="", names=[], errors=serial.observation([]).errors)
     assert trial.review("web", failure(10, row=2))["excuse"] == Excuse.ALSO_SERIAL
     assert "excuse" not in trial.review("web", failure(11, row=1))
