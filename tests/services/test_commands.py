@@ -8,11 +8,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 import simharness as sim
 from simharness.services.scenarios import runtime_of
 from simharness.services.shared.commands import command_name
-from simharness.simulator.scenario.mutations import ProcessSignal
+from simharness.simulator.process_formats.program_events import PROGRAM_CHILD_KILLED, PROGRAM_ERROR_TOLERATED
+from simharness.simulator.scenario.mutations import After, ProcessExit, ProcessSignal, Triggered
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.resolved import read_resolved
 from simharness.support.errors import ArgumentError
@@ -32,7 +34,9 @@ def failures_of(scenario: sim.Scenario) -> list[dict[str, Any]]:
 
 @needs()
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["returns_status_and_output", "survives_a_restart", "ends_with_the_main_process"])
+@pytest.mark.parametrize(
+    "name", ["returns_status_and_output", "records_a_log_line_once", "survives_a_restart", "ends_with_the_main_process"]
+)
 def test_a_command_runs_on_the_machine_of_its_service(name: str) -> None:
     assert failures_of(scenario_of(getattr(commands, name))) == []
 
@@ -41,6 +45,20 @@ def test_a_command_runs_on_the_machine_of_its_service(name: str) -> None:
 @pytest.mark.slow
 def test_the_main_process_gets_the_stop_signal() -> None:
     assert failures_of(with_fault(commands.outlasts_a_shutdown, ProcessSignal)) == []
+
+
+@needs()
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "fault", [ProcessExit(at_ns=0, peer="api", only_child=True), ProcessSignal(at_ns=0, peer="api")]
+)
+def test_a_running_command_is_not_part_of_the_server(fault: Any) -> None:
+    """It is neither killed as a worker, nor listed as a server that missed its stop signal."""
+    during_command = After(event="FaultsBegan", delay_ns=sim.NS_PER_S // 2)
+    triggered = Triggered(after=during_command, mutation=fault)
+    run = sim.simulate(replace(scenario_of(commands.runs_under_faults), triggered=(triggered,)))
+    assert not run.trace.of_kind(PROGRAM_CHILD_KILLED)
+    assert not any("SIGTERM" in event.event["error"] for event in run.trace.of_kind(PROGRAM_ERROR_TOLERATED))
 
 
 @needs()
@@ -56,11 +74,11 @@ def test_an_unhandled_exception_fails_the_test_even_if_the_status_is_not_checked
 @pytest.mark.parametrize(
     ("test", "findings"),
     [
-        ("test_job[charges_twice]", ["twice: extra rows in charges"]),
-        ("test_job[half_done]", ["under a fault: missing rows in charges"]),
+        ("test_job[charges_twice]", ["run job twice: extra rows in charges"]),
+        ("test_job[half_done]", ["run job under a fault: missing rows in charges"]),
         ("test_job[in_transaction]", []),
         ("test_job[with_lock_file]", []),
-        ("test_renewal_during_a_top_up", ["with POST /top-up: accounts.balance"]),
+        ("test_renewal_during_a_top_up", ["run renew with POST /top-up: accounts.balance"]),
     ],
 )
 def test_a_command_is_raced_and_crashed(test: str, findings: list[str], tmp_path: Path) -> None:

@@ -176,7 +176,7 @@ def command_server(port: int, commands: Mapping[str, Sequence[str]], env: Mappin
     # The server itself does not get `env`, whose PYTHONPATH could shadow the standard library.
     settings = json.dumps({"port": port, "commands": commands, "env": env})
     return Sidecar(
-        command=(this_python(), "-S", "-P", own_package.COMMAND_SERVER),
+        command=(this_python(), "-S", "-B", own_package.COMMAND_SERVER),
         env={**installation_variables(), **_ENVIRONMENT, SETTINGS_VARIABLE: settings},
     )
 

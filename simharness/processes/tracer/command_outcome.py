@@ -124,7 +124,7 @@ class CommandOutcome:
         if self.sent_signal != stop_signal:
             return
         signal_name = signal.Signals(stop_signal).name
-        for process in self._machine.processes.alive:
+        for process in self.processes():
             # A forked worker inherits the handler of its server, which decides when to stop the worker.
             is_worker = process.parent is not None and not process.has_executed
             if is_worker or not _handles_signal(process, stop_signal):

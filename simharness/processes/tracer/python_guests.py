@@ -94,6 +94,8 @@ class PythonGuests:
             self.inspections.thread_states,
             self.inspections.has_timers,
             self.inspections.inspected,
+            self._machine.captured_output.capture_pipe,
+            self._machine.captured_output.release_pipe,
             outcome.detach_sidecar,
             outcome.is_top_level,
             outcome.explain_end,

@@ -45,6 +45,16 @@ def returns_status_and_output(world):
 
 
 @sim.test(ALONE)
+def records_a_log_line_once(world):
+    log = "import logging; logging.warning('late'); logging.warning({'kind': 'Renewed'})"
+    result = world.run("python", f"""{log}; print('{{"kind": "Done"}}')""")
+    assert result.stderr == "WARNING:root:late\nWARNING:root:{'kind': 'Renewed'}\n"
+    assert len([line for line in world.logs("cron") if "late" in line]) == 1
+    assert not any("WARNING:root" in line for line in world.logs("cron"))
+    assert len(world.events("Renewed")) == len(world.events("Done")) == 1
+
+
+@sim.test(ALONE)
 def survives_a_restart(world):
     def interrupted():
         with pytest.raises(ConnectionError):
@@ -72,6 +82,12 @@ def outlasts_a_shutdown(world):
         time.sleep(1)
     assert "stops" in world.logs("api")
     world.run("greet")
+
+
+@sim.test(BESIDE)
+def runs_under_faults(world):
+    with world.faults():
+        world.retry(world.run, "shell", "trap : TERM; sleep 1")
 
 
 @sim.test(ALONE)

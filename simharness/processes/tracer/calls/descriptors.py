@@ -327,7 +327,11 @@ def _send_real(thread: Thread, descriptor: int, buffers: Buffers, flags: int, li
     result = yield from _transfer(thread, descriptor, select.POLLOUT, flags, link)
     if result is RESTART or flags & MSG_DONTWAIT:
         return result
-    return (yield from _finish_partial_transfer(thread, descriptor, buffers, result, select.POLLOUT, link))
+    count = yield from _finish_partial_transfer(thread, descriptor, buffers, result, select.POLLOUT, link)
+    captured = thread.machine.captured_output
+    if count > 0 and (pipe := captured.pipe_at(link)):
+        captured.record(thread, pipe, _gather(thread, buffers)[:count])
+    return count
 
 
 @handles("sendfile")
@@ -350,6 +354,9 @@ def _sendfile(thread: Thread, target: Int, source: Int, offset_at: int, size: in
         else:
             # `Thread.attempt` relies on a pending interrupt, which makes `sendfile` send nothing.
             count = yield from _write_for_guest(thread, target, data)
+            captured = thread.machine.captured_output
+            if count > 0 and (pipe := captured.pipe_at(link)):
+                captured.record(thread, pipe, data[:count])
         LONG.store(thread, offset_at, offset + count)
         if not offset_at:
             os.lseek(source_copy, offset + count, os.SEEK_SET)

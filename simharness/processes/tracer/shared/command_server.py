@@ -10,7 +10,7 @@ The request's body lists words to append to the command. The response's body is 
 followed by the standard error. Any other request gets 404.
 
 This file runs as a script, at each start of its peer. To start fast, it runs without `site`, and
-imports neither simharness nor `http.server`. It is a *sidecar*: see `command_outcome.py`.
+imports neither the simharness package nor `http.server`. It is a *sidecar*: see `command_outcome.py`.
 """
 
 import json
@@ -22,6 +22,12 @@ import socket
 from contextlib import suppress
 from io import BufferedReader
 from threading import Thread
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING or __name__ != "__main__":
+    from simharness.processes.tracer.shared.guest_script import request
+else:
+    from guest_script import request  # the file beside this script
 
 SETTINGS_VARIABLE = "SIMHARNESS_COMMAND_SERVER"
 """Holds the arguments of `serve`, as a JSON object."""
@@ -103,16 +109,16 @@ def _with_extra_words(words: list[str], extra_words: list[str]) -> list[str]:
 
 def _run(words: list[str], env: dict[str, str]) -> tuple[int, bytes, bytes]:
     """Run a command to its end. Return its return code, its standard output and its standard error."""
-    stdout = _Output(_STDOUT)
-    stderr = _Output(_STDERR)
+    stdout = _Output(_STDOUT, "stdout")
+    stderr = _Output(_STDERR, "stderr")
     redirections = [(os.POSIX_SPAWN_DUP2, output.writer, output.descriptor) for output in (stdout, stderr)]
     ignored_by_python = (signal.SIGPIPE, signal.SIGXFSZ)
     try:
         # With its own session, a command that signals its process group cannot hit this server.
         pid = os.posix_spawn(words[0], words, env, file_actions=redirections, setsid=True, setsigdef=ignored_by_python)
     except OSError as error:
-        os.close(stdout.reader)
-        os.close(stderr.reader)
+        stdout.close_reader()
+        stderr.close_reader()
         return _CANNOT_RUN, b"", os.fsencode(f"cannot run {words[0]}: {error.strerror}\n")
     finally:
         os.close(stdout.writer)
@@ -123,8 +129,7 @@ def _run(words: list[str], env: dict[str, str]) -> tuple[int, bytes, bytes]:
         readable, _, _ = select.select(open_outputs, [], [])
         for reader in readable:
             if not open_outputs[reader].read():
-                del open_outputs[reader]
-                os.close(reader)
+                open_outputs.pop(reader).close_reader()
     _, status = os.waitpid(pid, 0)
     return os.waitstatus_to_exitcode(status), stdout.data, stderr.data
 
@@ -132,26 +137,25 @@ def _run(words: list[str], env: dict[str, str]) -> tuple[int, bytes, bytes]:
 class _Output:
     """A pipe that captures a command's standard output or error.
 
-    Each line is also printed at once, because the lines of a peer are its events. Printing whole
-    lines keeps the output of concurrent commands apart.
+    The tracer also records what is written to it as the peer's output. See `captured_output.py`.
     """
 
-    def __init__(self, descriptor: int) -> None:
+    def __init__(self, descriptor: int, stream: str) -> None:
         self.descriptor = descriptor
         self.reader, self.writer = os.pipe()
         self.data = b""
-        self._unfinished_line = b""
+        request("capture_pipe", self.reader, stream)
 
     def read(self) -> bool:
         """Read what the pipe holds, and return whether more may follow."""
         chunk = os.read(self.reader, _CHUNK_BYTES)
         self.data += chunk
-        *lines, self._unfinished_line = (self._unfinished_line + chunk).split(b"\n")
-        if not chunk and self._unfinished_line:
-            lines.append(self._unfinished_line)
-        for line in lines:
-            os.write(self.descriptor, line + b"\n")
         return bool(chunk)
+
+    def close_reader(self) -> None:
+        """Stop capturing."""
+        request("release_pipe", self.reader)
+        os.close(self.reader)
 
 
 if __name__ == "__main__":
