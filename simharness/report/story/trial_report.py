@@ -14,6 +14,7 @@ from simharness.report.story.requests import abbreviated, requests_of
 from simharness.report.story.run_report import RunReport
 from simharness.report.story.short_text import COLUMNS, clipped, cut, height
 from simharness.report.story.trial_rows import UNRELATED, ReportRow, rows_of, sqlite_calls
+from simharness.search.coverage.fault_coverage import counted
 from simharness.search.program_report import failure_title
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.consistency import (
@@ -51,7 +52,10 @@ class TrialReport(NamedTuple):
         if len(self.trial.requests) == 1:
             return [*(f"request: {name}" for name in names[:1]), f"fault:   {fault or 'none'}"]
         timing = f"in request 1, {fault}; request 2 starts meanwhile" if fault else "both start at once"
-        return [*(f"request {number}: {name}" for number, name in enumerate(names, 1)), f"timing:    {timing}"]
+        lines = [*(f"request {number}: {name}" for number, name in enumerate(names, 1)), f"timing:    {timing}"]
+        if self.trial.has_prelude:
+            lines.append("before:    the requests that the test sends between these two")
+        return lines
 
     @property
     def table(self) -> list[list[str]]:
@@ -136,7 +140,8 @@ def _cells(row: RowDifference) -> Iterator[tuple[str, str, str]]:
         )
     else:
         name = f"row of {row.table}{listed(row.key | (row.actual or row.expected or {}))}"
-        yield (name, "absent", "present") if row.actual is None else (name, "present", "absent")
+        actual_count, expected_count = row.counts
+        yield name, counted(actual_count, "row"), counted(expected_count, "row")
 
 
 def _cut_values(values: Sequence[str], widths: Sequence[int]) -> list[str]:

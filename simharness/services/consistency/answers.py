@@ -56,10 +56,12 @@ def response_row(answer: HttpAnswer) -> TableRow:
 
 
 class SerialAnswers(NamedTuple):
-    """The answers of both serial orders of a pair. Both lists are in the order of the race."""
+    """The answers of both serial orders of a pair. Each list is in the order of the race."""
 
     first_leads: Answers
     second_leads: Answers
+    settled: Sequence[Answers] = ()
+    """The same if the second request waits for the background work of the first."""
     is_repeated_delete: bool = False
     """Whether the pair is one DELETE, sent twice. That method is idempotent, so both may succeed (RFC 9110 section 9.2.2)."""
 
@@ -70,12 +72,14 @@ class SerialAnswers(NamedTuple):
             subject = "too many successes"
         if not subject:
             return None
-        texts = [[answer_text(answer) for answer in answers] for answers in (actual, *self._orders)]
+        texts = [
+            [answer_text(answer) for answer in answers] for answers in (actual, self.first_leads, self.second_leads)
+        ]
         return AnswerDifference(subject=subject, actual=texts[0], serial=texts[1:])
 
     @property
-    def _orders(self) -> tuple[Answers, Answers]:
-        return self.first_leads, self.second_leads
+    def _orders(self) -> list[Answers]:
+        return [self.first_leads, self.second_leads, *self.settled]
 
     def _new_server_error(self, actual: Answers) -> str:
         for index, answer in enumerate(actual):

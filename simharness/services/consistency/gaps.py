@@ -46,7 +46,7 @@ def gaps_of_request(runs: SerialRuns, position: int) -> Iterator[str]:
     run = runs.alone(position)
     (answer,) = run.first.answers
     is_refused = not is_success(answer.status) or redirects_to_login(runs.requests[position], answer)
-    if is_refused and http.is_safe(runs.requests[position].method):
+    if is_refused:
         yield f"a successful {name}, which answered {answer_text(answer)}"
     if options.races and run.first.state and not hold_points(runs, Order.of(position)):
         yield f"races inside {name}, which sends no statement that can be held"

@@ -30,6 +30,11 @@ class Visit(NamedTuple):
     """Since the start of the script's first request."""
 
     @property
+    def connection(self) -> tuple[str, int]:
+        """Identifies its connection among those of the run that have the same sender."""
+        return self.interaction.peer, self.interaction.connection
+
+    @property
     def is_write(self) -> bool:
         """Whether this is a message, statement or file change that may write. A reply is none of these."""
         return self.interaction.effect.can_write and self.interaction.site.type != "reply"

@@ -1,4 +1,4 @@
-"""Judge a trial by the results of its serial runs. `trials.py` collects those results."""
+"""Judge a trial by the results of its serial runs. `serial_results.py` collects those results."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -3,6 +3,8 @@
 from enum import Enum, auto
 from typing import NamedTuple
 
+from simharness.simulator.process_formats.consistency import ConsistencyTrial
+
 
 class Order(NamedTuple):
     """Some requests of the block, by position, in the order in which a run sends them."""
@@ -11,7 +13,7 @@ class Order(NamedTuple):
     start: int
     """The test function runs up to this request, and is then cut off."""
     prelude: tuple[int, ...] = ()
-    """The requests that are sent first. They set the stage, and their changes are not compared."""
+    """The requests that are sent first. Their changes are not compared."""
 
     @classmethod
     def of(cls, *requests: int, has_prelude: bool = False) -> "Order":
@@ -20,13 +22,14 @@ class Order(NamedTuple):
         prelude = tuple(range(start + 1, max(requests))) if has_prelude else ()
         return cls(requests, start, prelude)
 
-    def sending(self, *requests: int) -> "Order":
-        """Return an order that sends other requests, from the same state."""
-        return self._replace(requests=requests)
+    @classmethod
+    def of_trial(cls, trial: ConsistencyTrial) -> "Order":
+        """Return the requests of a trial."""
+        return cls.of(*trial.requests, has_prelude=trial.has_prelude)
 
     def reversed(self) -> "Order":
         """Return the opposite order, from the same state."""
-        return self.sending(*self.requests[::-1])
+        return self._replace(requests=self.requests[::-1])
 
 
 class Variation(Enum):

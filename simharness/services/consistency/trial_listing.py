@@ -5,30 +5,28 @@ the serial runs:
 
 1. `first_trials` lists one trial for each request: the request is sent twice at once. Most known
    bugs show in that trial.
-2. After that trial, the request gets its faults, and a race with each earlier request.
-3. After a race in which both requests start at once, the pair gets its *holds*. A hold pauses one
-   request before a statement, so that the other can overtake it.
+2. After that trial, the request gets its faults (`listed_faults.py`), and a race with each earlier request.
+3. After a race in which both requests start at once, the pair gets its holds (`listed_holds.py`).
 
 Holds inside a transaction rarely find more than those at its boundaries, so they form a second pass.
-A fault inside a transaction only rolls it back, so faults hit *durable* writes: commits, writes
-outside a transaction, and messages.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from simharness.processes.protocols import http
 from simharness.search.coverage.trial_list import CheckFindings, ListedTrial
 from simharness.services.consistency.answers import answer_text
-from simharness.services.consistency.fault_points import TrialPoint, compared_writes, fault_points, hold_points
+from simharness.services.consistency.fault_points import compared_writes
 from simharness.services.consistency.gaps import busy_services, gaps_of_request, gaps_of_test, has_effect
-from simharness.services.consistency.observation import Observation, Visit
+from simharness.services.consistency.listed_faults import faults_after_lost_reply, first_faults
+from simharness.services.consistency.listed_holds import holds_of
+from simharness.services.consistency.observation import Visit
 from simharness.services.consistency.order import Order
+from simharness.services.consistency.serial_results import changes_state_later, only_reads, oracle_of
 from simharness.services.consistency.serial_runs import SerialRuns
-from simharness.services.consistency.trials import can_overlap, oracle_of, order_of
+from simharness.services.consistency.trials import can_overlap
 from simharness.services.shared.consistency_script import is_success
-from simharness.simulator.process_formats.consistency import ConsistencyTrial, Disturbance, TrialFault
-from simharness.simulator.process_formats.interactions import Interaction
-from simharness.simulator.process_formats.service_test import TEST_PEER
+from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
 
 
 def first_trials(runs: SerialRuns) -> CheckFindings:
@@ -53,10 +51,11 @@ def first_trials(runs: SerialRuns) -> CheckFindings:
 def after_trial(runs: SerialRuns, trial: ConsistencyTrial, visits: Sequence[Visit]) -> CheckFindings:
     """Return what a finished trial adds to the summary, and the trials that follow from it. `visits` are the trial's own."""
     findings = CheckFindings(masks=[mask.name for mask in oracle_of(runs, trial).masks])
-    order = order_of(trial)
+    order = Order.of_trial(trial)
     if trial.fault is not None:
         if trial.fault.kind == "lose_reply":
-            findings.trials += _after_lost_reply(runs, order, trial.fault, visits)
+            faults = faults_after_lost_reply(runs, order.start, trial.fault, visits)
+            findings.trials += [_listed(runs, order, str(fault), fault) for fault in faults]
         return findings
 
     if len(set(order.requests)) == 1:
@@ -98,89 +97,25 @@ def _add_request(findings: CheckFindings, runs: SerialRuns, position: int) -> No
 
     if options.races and findings.changes_state:
         server = runs.service_by_peer[runs.requests[position].peer]
-        findings.overlaps[server] = can_overlap(runs, _probed_position(runs, position))
+        findings.overlaps[server] = _server_overlaps(runs, position)
     if options.races and all(findings.overlaps.values()):
         for earlier in range(1, position):
             if _any_writes(runs, (earlier, position)):
                 findings.trials.append(_listed(runs, Order.of(earlier, position), "at the same time"))
     if options.faults and _any_writes(runs, (position,)):
-        findings.trials += _first_faults(runs, position)
+        findings.trials += [
+            _listed(runs, Order.of(position), str(fault), fault) for fault in first_faults(runs, position)
+        ]
 
 
-def _probed_position(runs: SerialRuns, position: int) -> int:
-    """Return the first request that changes the state through the same server, so that one probe serves them all."""
+def _server_overlaps(runs: SerialRuns, position: int) -> bool:
+    """Tell whether a request's server handles two requests at once. The probe of an earlier request may have shown it."""
 
-    def server_of(request: int) -> tuple[str, int]:
-        return runs.service_by_peer[runs.requests[request].peer], runs.requests[request].port
+    def server_of(other: int) -> tuple[str, int]:
+        return runs.service_by_peer[runs.requests[other].peer], runs.requests[other].port
 
-    same_server = (other for other in range(1, position) if server_of(other) == server_of(position))
-    return next((other for other in same_server if runs.alone(other).first.state), position)
-
-
-def _first_faults(runs: SerialRuns, position: int) -> Iterator[ListedTrial]:
-    """Yield the lost replies of a request, and the other faults at the writes that have no reply."""
-    lost_replies = _durable_points(runs, position, "lose_reply")
-    for point in lost_replies:
-        yield _listed(runs, Order.of(position), str(point.fault), point.fault)
-    for fault in _other_faults(runs, position):
-        if not any(fault.is_at_point_of(point.fault) for point in lost_replies):
-            yield _listed(runs, Order.of(position), str(fault), fault)
-
-
-def _after_lost_reply(
-    runs: SerialRuns, order: Order, lost_reply: TrialFault, visits: Sequence[Visit]
-) -> Iterator[ListedTrial]:
-    """Yield the other faults at the write whose reply was lost.
-
-    If the service just gave up, a crash after that write would leave the same data, and a lost request
-    would leave the data of the previous write. The first and last writes get these faults anyway,
-    because a crash also loses what the process keeps in memory.
-    """
-    points = _durable_points(runs, order.start, "lose_reply")
-    is_first_or_last = lost_reply in (points[0].fault, points[-1].fault)
-    if not is_first_or_last and _gave_up(lost_reply, visits):
-        return
-    for fault in _other_faults(runs, order.start):
-        if fault.is_at_point_of(lost_reply):
-            yield _listed(runs, order, str(fault), fault)
-
-
-def _gave_up(lost_reply: TrialFault, visits: Sequence[Visit]) -> bool:
-    """Tell whether the client has retried after a lost reply, and no service has written anything in between."""
-    has_lost_reply = False
-    first_request = next(visit.interaction.site for visit in visits if visit.interaction.client == TEST_PEER)
-    for visit in visits:
-        site = visit.interaction.site
-        if not has_lost_reply:
-            has_lost_reply = site.type == "reply" and (site.listed, visit.nth) == (lost_reply.site, lost_reply.nth)
-        elif site == first_request:
-            return True
-        elif visit.is_write:
-            return False
-    return False
-
-
-def _other_faults(runs: SerialRuns, position: int) -> list[TrialFault]:
-    points = [*_durable_points(runs, position, "crash"), *_durable_points(runs, position, "lose_request")]
-    return [point.fault for point in points]
-
-
-def _durable_points(runs: SerialRuns, position: int, kind: Disturbance) -> list[TrialPoint]:
-    """Return the fault points of a request, without the writes whose transaction has a commit among them."""
-    points = fault_points(runs, position, kind)
-    durable = []
-    later_commits = set[tuple[str, int]]()
-    for point in reversed(points):
-        interaction = point.visit.interaction
-        if not interaction.is_uncommitted:
-            later_commits.add(_connection(interaction))
-        if not interaction.is_uncommitted or _connection(interaction) not in later_commits:
-            durable.append(point)
-    return durable[::-1]
-
-
-def _connection(interaction: Interaction) -> tuple[str, int]:
-    return interaction.peer, interaction.connection
+    same_server = (other for other in range(1, position + 1) if server_of(other) == server_of(position))
+    return any(runs.alone(other).first.state and can_overlap(runs, other) for other in same_server)
 
 
 # --- a pair of requests ----------------------------------------------------------------------------------------------
@@ -188,11 +123,18 @@ def _connection(interaction: Interaction) -> tuple[str, int]:
 
 def _add_pair(findings: CheckFindings, runs: SerialRuns, order: Order) -> None:
     """List the holds of a pair. If the later request needs the requests between them, list that race too."""
-    for held_first in dict.fromkeys((order, order.reversed())):
-        findings.trials += _holds(runs, held_first)
-
     earlier, later = order.requests
-    if later - earlier < 2 or _acts_as_in_test(runs, order):  # noqa: PLR2004  # there is no request between them
+    for held_first in dict.fromkeys((order, order.reversed())):
+        prefix = "" if earlier == later else f"in {runs.names[held_first.requests[0]]}, "
+        for fault, is_inside_transaction in holds_of(runs, held_first):
+            listed = _listed(runs, held_first, f"{prefix}{fault}", fault, is_second_pass=is_inside_transaction)
+            findings.trials.append(listed)
+    for position in order.requests:
+        if only_reads(runs, position) and changes_state_later(runs, order):
+            findings.gaps.append(f"the response to {runs.names[position]} during background work")
+
+    has_requests_between = earlier + 1 < later
+    if not has_requests_between or _acts_as_in_test(runs, order):
         return
     if not order.prelude:
         findings.trials.append(_listed(runs, Order.of(earlier, later, has_prelude=True), "at the same time"))
@@ -215,52 +157,3 @@ def _succeeds_in_some_order(runs: SerialRuns, order: Order) -> bool:
     as_follower = runs.serial(order).last.statuses[1]
     as_leader = runs.serial(order.reversed()).last.statuses[0]
     return is_success(as_follower) or is_success(as_leader)
-
-
-def _holds(runs: SerialRuns, order: Order) -> list[ListedTrial]:
-    """Hold the first request of an order before each write, and before each read of what the other request writes."""
-    held, other = order.requests
-    other_runs = [runs.alone(other), runs.serial(order.reversed())]
-    other_writes = any(run.first.state or _own_writes(run) for run in other_runs)
-    writing_transactions = set[tuple[str, int]]()
-    at_writes: list[ListedTrial] = []
-    at_reads: list[ListedTrial] = []
-    for point in hold_points(runs, order):
-        interaction = point.visit.interaction
-        if point.run.is_background(point.visit) and not other_writes:
-            continue  # a reader may see a job that is half done
-        if interaction.effect.can_write:
-            is_inside = interaction.is_uncommitted and _connection(interaction) in writing_transactions
-            if interaction.is_uncommitted:
-                writing_transactions.add(_connection(interaction))
-            else:
-                writing_transactions.discard(_connection(interaction))
-            trials = at_writes
-        elif any(_reads_what_is_written(interaction, run, runs) for run in other_runs):
-            is_inside = interaction.is_uncommitted
-            trials = at_reads
-        else:
-            continue
-        description = str(point.fault) if held == other else f"in {runs.names[held]}, {point.fault}"
-        trials.append(_listed(runs, order, description, point.fault, is_second_pass=is_inside))
-    return at_writes + at_reads
-
-
-def _own_writes(run: Observation) -> list[Interaction]:
-    """Return the writes of a run's first request, up to its answer."""
-    return [visit.interaction for visit in run.visits if visit.is_write and not run.is_background(visit)]
-
-
-def _reads_what_is_written(read: Interaction, run: Observation, runs: SerialRuns) -> bool:
-    """Tell whether a read may see a write of the first request of a serial run."""
-    writes = [write for write in _own_writes(run) if write.site.other == read.site.other]
-    is_sql = read.site.type == "statement" or read.site.other in runs.options.sql_servers
-    if not is_sql:
-        return bool(writes)  # we do not know which keys or paths belong together
-    # A trigger or a cascade changes tables that no statement names.
-    written_tables = [*run.first.state, *(table for write in writes for table in write.tables)]
-    return any(_bare_name(table) in map(_bare_name, written_tables) for table in read.tables)
-
-
-def _bare_name(table: str) -> str:
-    return table.rpartition(".")[2].lower()

@@ -65,3 +65,16 @@ def test_a_later_request_gets_the_ids_of_the_prelude() -> None:
     rebinding = Rebinding()
     rebinding.learn(post("/orders", recorded.encode()), Response(201, body=f'{{"id":"{new}"}}'.encode()))
     assert rebinding.apply(post(f"/orders/{old}/pay")).data == post(f"/orders/{new}/pay").data
+
+
+def test_a_longer_list_rebinds_no_id() -> None:
+    earlier, own = "3f2a9c1e-77aa", "b81d04f6-12cc"
+    rebinding = Rebinding()
+    listing = post("/search", f"HTTP/1.0 200 OK\r\n\r\n{own}".encode())
+    rebinding.learn(listing, Response(200, body=f"{earlier} {own}".encode()))
+    assert rebinding.apply(post(f"/pay/{own}")) == post(f"/pay/{own}")
+
+
+def test_a_race_may_answer_as_if_the_background_work_had_ended() -> None:
+    serial = SerialAnswers(answers(202, 409), answers(409, 202), settled=[answers(202, 202)])
+    assert serial.difference(answers(202, 202)) is None

@@ -82,8 +82,13 @@ class Rebinding:
         """Compare a new response with the recorded response to the same request."""
         recorded = _read_response(_RecordedSocket(request.response), request.method)
         for old_part, new_part in zip(_parts_with_ids(recorded), _parts_with_ids(response), strict=True):
-            for old, new in zip(_TOKEN.findall(old_part), _TOKEN.findall(new_part), strict=False):
-                if len(old) == len(new):  # so that `Content-Length` stays right
+            old_tokens = _TOKEN.findall(old_part)
+            new_tokens = _TOKEN.findall(new_part)
+            if recorded.status != response.status or len(old_tokens) != len(new_tokens):
+                continue  # the tokens do not correspond, as in a list that has more items now
+            for old, new in zip(old_tokens, new_tokens, strict=True):
+                # An equal length keeps `Content-Length` right.
+                if old not in new_tokens and len(old) == len(new):
                     self._new_tokens[old] = new
 
     def apply(self, request: HttpRequest) -> HttpRequest:

@@ -1,0 +1,75 @@
+"""Choose the holds that a search tries on a pair of requests.
+
+A *hold* pauses one request before a statement or message, so that the other request can overtake it.
+A request is held before each write, and before each read of something that the other request writes.
+"""
+
+from typing import NamedTuple
+
+from simharness.services.consistency.fault_points import hold_points
+from simharness.services.consistency.observation import Observation, Visit
+from simharness.services.consistency.order import Order
+from simharness.services.consistency.serial_runs import SerialRuns
+from simharness.services.shared.consistency_script import CheckOptions
+from simharness.simulator.process_formats.consistency import TrialFault
+from simharness.simulator.process_formats.interactions import Interaction
+
+
+class Hold(NamedTuple):
+    """One hold of a pair."""
+
+    fault: TrialFault
+    is_inside_transaction: bool
+    """False for a statement outside a transaction, and for the first write and the commit of a transaction."""
+
+
+def holds_of(runs: SerialRuns, order: Order) -> list[Hold]:
+    """Return the holds of the first request of an order: those at writes, and then those at reads."""
+    # The other request may write different things at its own place in the test, and when it goes first.
+    other_runs = [runs.alone(order.requests[1]), runs.serial(order.reversed())]
+    other_writes = any(run.first.state or _own_writes(run) for run in other_runs)
+    points = hold_points(runs, order)
+    if not other_writes:  # a reader may rightly see a job that is half done
+        points = [point for point in points if not point.run.is_background(point.visit)]
+
+    writes = [point for point in points if point.visit.is_write]
+    inner_writes = _inner_writes([point.visit for point in writes])
+    holds = [Hold(point.fault, point.visit in inner_writes) for point in writes]
+    for point in points:
+        read = point.visit.interaction
+        if not point.visit.is_write and any(_may_see_write(read, run, runs.options) for run in other_runs):
+            holds.append(Hold(point.fault, read.is_uncommitted))
+    return holds
+
+
+def _inner_writes(writes: list[Visit]) -> list[Visit]:
+    """Return the writes that are neither the first of their transaction nor its commit."""
+    inner = []
+    latest_by_connection: dict[tuple[str, int], Visit] = {}
+    for write in writes:
+        previous = latest_by_connection.get(write.connection)
+        if previous and previous.interaction.is_uncommitted and write.interaction.is_uncommitted:
+            inner.append(write)
+        latest_by_connection[write.connection] = write
+    return inner
+
+
+def _own_writes(run: Observation) -> list[Interaction]:
+    """Return the writes of a run's first request, up to its answer."""
+    return [visit.interaction for visit in run.visits if visit.is_write and not run.is_background(visit)]
+
+
+def _may_see_write(read: Interaction, run: Observation, options: CheckOptions) -> bool:
+    """Tell whether a read may see a write of the first request of a serial run."""
+    writes = [write for write in _own_writes(run) if write.site.other == read.site.other]
+    is_sql = read.site.type == "statement" or read.site.other in options.sql_servers
+    if not is_sql:
+        return bool(writes)  # we do not know which keys or paths belong together
+    named_tables = [table for write in writes for table in write.tables]
+    changed_tables = list(run.first.state)  # a trigger or a cascade changes tables that no statement names
+    written_tables = [_bare_name(table) for table in named_tables + changed_tables]
+    return any(_bare_name(table) in written_tables for table in read.tables)
+
+
+def _bare_name(table: str) -> str:
+    return table.rpartition(".")[2].lower()

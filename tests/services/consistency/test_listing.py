@@ -1,0 +1,57 @@
+"""The rules that drop or postpone trials."""
+
+import pytest
+
+from simharness.processes.protocols.sql import Transaction
+from simharness.services.consistency.listed_faults import durable_writes, has_given_up
+from simharness.services.consistency.observation import Visit
+from simharness.simulator.process_formats.consistency import TrialFault
+from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
+
+
+def visit(service: str, other: str, summary: str, type_="request", effect=RequestEffect.WRITE, **fields) -> Visit:
+    site = Site(service=service, type=type_, other=other, summary=summary)
+    return Visit(Interaction(site=site, peer=service, other_peer=other, effect=effect, **fields), nth=1, after_ms=0)
+
+
+@pytest.mark.parametrize(
+    ("queries", "durable"),
+    [
+        (["DELETE FROM a", "DELETE FROM b"], ["DELETE a", "DELETE b"]),
+        (["BEGIN", "DELETE FROM a", "DELETE FROM b", "COMMIT", "DELETE FROM c"], ["COMMIT of DELETE b", "DELETE c"]),
+        (["BEGIN; DELETE FROM a; COMMIT", "DELETE FROM b"], ["COMMIT of DELETE a", "DELETE b"]),
+        (["DELETE FROM a; BEGIN", "DELETE FROM b", "COMMIT"], ["DELETE a", "COMMIT of DELETE b"]),
+        (["BEGIN", "DELETE FROM a"], ["DELETE a"]),
+    ],
+)
+def test_faults_hit_durable_writes(queries, durable) -> None:
+    intents = map(Transaction().intent_of, queries)
+    writes = [
+        visit("web", "db", intent.summary, is_uncommitted=intent.is_uncommitted)
+        for intent in intents
+        if intent.effect.can_write
+    ]
+    assert [write.interaction.site.summary for write in durable_writes(writes)] == durable
+
+
+def test_a_statement_names_all_its_tables() -> None:
+    query = 'SELECT x, y FROM a, "B" AS b, public.c c JOIN d ON b.id = d.id WHERE x IN (1, 2) ORDER BY x, y'
+    assert sorted(Transaction().intent_of(query).tables) == ["a", "b", "c", "d"]
+
+
+REQUEST = visit("test", "web", "POST /export")
+LOST_REPLY = visit("db", "web", "INSERT lines", "reply")
+
+
+@pytest.mark.parametrize(
+    ("later_visits", "gave_up"),
+    [
+        ([visit("web", "db", "ROLLBACK", effect=RequestEffect.READ), REQUEST], True),
+        ([visit("web", "db", "DELETE busy"), REQUEST], False),
+        ([visit("web", "web", "unlink lock", "change"), REQUEST], False),
+        ([], False),
+    ],
+)
+def test_only_a_request_that_gives_up_needs_no_crash(later_visits, gave_up) -> None:
+    fault = TrialFault(kind="lose_reply", site=LOST_REPLY.interaction.site.listed)
+    assert has_given_up(fault, [REQUEST, LOST_REPLY, *later_visits]) == gave_up
