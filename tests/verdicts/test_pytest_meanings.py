@@ -79,6 +79,7 @@ def test_waits(world):
     def both():
         first, second = sim.total_set(items := next(sent), [1][:len(items)]), sim.total_set([1], [1])
         assert first and second
+        return True
     world.eventually(both)
 
 @simulated

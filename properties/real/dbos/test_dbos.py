@@ -48,6 +48,7 @@ def result_of(world, name):
         if result["status"] in ("PENDING", "ENQUEUED"):
             time.sleep(2)
         assert result["status"] not in ("PENDING", "ENQUEUED"), "a workflow never completes"
+        return True
 
     # DBOS looks for a message with a lost notification after 60 s.
     world.eventually(finished, seconds=75)

@@ -90,6 +90,7 @@ def check_shutdown(world):
         assert sim.total_queue(["delayed", "retried", "short", "long"], done(world)), "a task is lost"
         assert world.events("Collected"), "the chord never ends"
         assert [event["names"] for event in world.events("Collected")] == [["short", "long"]], "the chord is wrong"
+        return True
 
     world.eventually(check, seconds=15)
 

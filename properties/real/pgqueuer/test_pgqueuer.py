@@ -40,6 +40,7 @@ def wait_until_done(world, jobs):
     def are_done():
         done = [event["job"] for event in world.events("Done")]
         assert set(jobs) <= set(done), "a job is lost"
+        return True
 
     world.eventually(are_done, seconds=25)
 

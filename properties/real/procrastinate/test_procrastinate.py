@@ -23,6 +23,7 @@ def test_every_job_ends(world):
 
     def has_succeeded():
         assert app.job_manager.get_job_status(job) == Status.SUCCEEDED, "the job never ends"
+        return True
 
     with app.open():
         with world.faults():

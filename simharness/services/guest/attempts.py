@@ -155,5 +155,5 @@ def _describe_outcome(outcome: object) -> str:
     if isinstance(outcome, AssertionError) and str(outcome):
         return f"failed: {outcome}"  # `repr` would put the lines of pytest's comparison into one
     if outcome is None:
-        return "returned None. A function that asserts must have an `assert` of its own, and return no value"
+        return "returned None, which counts as false. If the function only asserts, end it with `return True`"
     return f"{'raised' if isinstance(outcome, Exception) else 'returned'} {outcome!r}"

@@ -32,7 +32,6 @@ from simharness.processes.guest.outage_errors import (
 from simharness.processes.guest.stall_gate import STALL_GATE
 from simharness.processes.guest.unmocked import sleep
 from simharness.search.service_rules.long_faults import MAX_SHORT_NS
-from simharness.services.guest.asserting import only_asserts
 from simharness.services.guest.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.guest.rejections import raise_first
@@ -233,8 +232,8 @@ class World:
     def eventually(self, condition: Callable[[], _T], seconds: float = 30) -> _T:
         """Poll a function until it returns a truthy value, and return that value. Await this if the function is async.
 
-        Errors and None count as false. However, a function that contains an `assert` and returns nothing succeeds
-        as soon as it does not raise. Prefer this form, because its failure shows the compared values.
+        Errors and None count as false. To wait for assertions, end the function with `return True`. Prefer this form,
+        because its failure shows the compared values.
 
         Raises:
             AssertionError: After `seconds`, with the last value or error. A blocking call that succeeds too late also fails.
@@ -243,19 +242,18 @@ class World:
             >>> world.eventually(lambda: urlopen("http://api-2:8000").status == 200)
             >>> def is_up():
             ...     assert urlopen("http://api-2:8000").status == 200
+            ...     return True
             >>> world.eventually(is_up, seconds=5)
         """
         if not callable(condition):
             raise TypeError(f"`eventually` takes a function, not {condition!r}; write `lambda: ...`")
         _refuse_generator(condition)
-        accepts_none = only_asserts(condition)
         began = time.monotonic()
 
         def is_good(result: object) -> bool:
             if isinstance(result, _LAZY_ITERATORS) or isroutine(result):
                 raise TypeError(f"the condition returns {result!r}, which is always true; call it, or use `all(...)`")
-            is_true = accepts_none if result is None else bool(result)
-            if not is_true:
+            if not result:
                 return False
             elapsed = time.monotonic() - began
             limit = seconds + _LAST_CALL_SECONDS

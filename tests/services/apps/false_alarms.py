@@ -66,12 +66,19 @@ def passes(world, order):
 
     def has_three():
         assert get("add")["count"] == 3
+        return True
+
+    def skips_its_assert():
+        if order := get().get("missing"):
+            assert order["paid"]
 
     world.eventually(has_three)
     with pytest.raises(AssertionError, match=r"the last call failed: assert \d+ == 3"):
         world.eventually(has_three, seconds=0.1)
     with pytest.raises(AssertionError, match="the last call returned None"):
         world.eventually(lambda: get().get("missing"), seconds=0.1)
+    with pytest.raises(AssertionError, match=r"returned None, .* end it with `return True`"):
+        world.eventually(skips_its_assert, seconds=0.1)
     with pytest.raises(TypeError, match="yields"):
         world.eventually(lambda: (yield))
     with pytest.raises(TypeError, match="yields"):

@@ -18,5 +18,6 @@ def test_each_task_runs(world, count):
     def all_are_done():
         output = "\n".join(world.logs("worker"))
         assert [number for number in range(count) if f"done {number}" not in output] == []
+        return True
 
     world.eventually(all_are_done, seconds=60)
