@@ -27,6 +27,7 @@ from simharness.search.settings import OwnSettings, SearchSettings, choose_setti
 from simharness.search.shrink.origin import Provenance
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.errors import ArgumentError
 from simharness.support.run_context.process_snapshots import drop_snapshots
 from simharness.support.run_context.progress import at_checkpoints
 from simharness.support.run_context.source_watch import watching_sources
@@ -47,6 +48,14 @@ This is enough for most examples to finish, and for a peer stuck in a busy loop 
 
 UpdateSaved = Callable[[Scenario, Provenance | None], Scenario]
 """Adapts a saved scenario to the current version of its test, or raises `OutdatedError`."""
+
+
+class NeedsExecutablesError(ArgumentError):
+    """An example with programs has used a feature that only executables have.
+
+    The runner then starts the search again with `Searchable.with_executables`. The user sees this
+    error only if that is not possible.
+    """
 
 
 class _ExampleOverran(KeyboardInterrupt):
@@ -149,6 +158,8 @@ class Searchable(ABC):
     """The name of a property's class, used in the code snippet of a failure report."""
     runtime: str = ""
     """A line for the report, saying which runtime a service test uses and why."""
+    with_executables: Callable[[], "Searchable"] | None = None
+    """Returns the same service test with executables in place of its programs. None if it has no programs."""
     update_saved: UpdateSaved
     """Called on a known failure's scenario before it is replayed."""
     start: Hashable | None = None

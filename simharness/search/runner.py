@@ -8,6 +8,8 @@ it takes four steps:
 3. Check the coverage goals, since the examples may have tested nothing.
 4. Rerun the largest example in new processes, since a run may depend on its process.
 
+If an example shows that a test with programs needs executables, all four steps start again.
+
 The result is marked as finished only at the end, so an error or interrupt cannot leave a Pass.
 
 A *known failure* was saved by an earlier session. Rechecking it may *repeat* the search that found
@@ -29,7 +31,7 @@ from simharness.search.example.step import is_skip
 from simharness.search.failure_text import failure_error
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.known_failures import KnownFailures
-from simharness.search.loop import Searchable, run_examples
+from simharness.search.loop import NeedsExecutablesError, Searchable, run_examples
 from simharness.search.options import Options
 from simharness.search.result import SearchResult, SearchVerdict
 from simharness.search.session_options import Caller, Session
@@ -50,7 +52,13 @@ def search(test: Searchable) -> SearchResult:
     __tracebackhide__ = True
     session = session_options.current()
     with handlers_interrupting(), watching_sources(), session.around_search(test) as caller:
-        return _Search(test, session, caller).run()
+        try:
+            return _Search(test, session, caller).run()
+        except NeedsExecutablesError:
+            if test.with_executables is None:
+                raise
+        session.discard_latest_result()
+        return _Search(test.with_executables(), session, caller).run()
 
 
 def search_each(tests: Iterable[Searchable]) -> None:
@@ -77,9 +85,9 @@ def search_each(tests: Iterable[Searchable]) -> None:
 
 
 def _would_hide(error: BaseException, failures: Collection[Failure], session: Session) -> bool:
-    """Tell whether an error would skip a test that has already failed, so that pytest would exit with 0."""
-    if isinstance(error, UnavailableError):
-        # If all failures are expected, let the error through so that `--sim-no-skip` sees it.
+    """Tell whether an error would skip or restart a test that has already failed, so that pytest could exit with 0."""
+    if isinstance(error, UnavailableError | NeedsExecutablesError):
+        # If all failures are expected, let the error through, for `--sim-no-skip` or for the restart.
         return not all(is_expected(failure, session) for failure in failures)
     return bool(failures) and is_skip(error)
 
@@ -117,7 +125,7 @@ class _Search:
         return self._result
 
     def _remember(self, error: Exception) -> None:
-        if self._known is None or is_interrupt(error) or isinstance(error, UnavailableError):
+        if self._known is None or is_interrupt(error) or isinstance(error, UnavailableError | NeedsExecutablesError):
             return
         if isinstance(error, PropertyFailedError):
             self._known.remember(error.failure)

@@ -21,6 +21,7 @@ import pytest
 from simharness.search.coverage.goals import EFFECT, INJECTED, Goal, GoalKind, Goals
 from simharness.search.coverage.trial_list import CheckFindings
 from simharness.search.coverage.vacuity import goals_of_reads
+from simharness.search.loop import NeedsExecutablesError
 from simharness.services.faults.planned_example import PlannedExample
 from simharness.services.shared.consistency_script import CHECK
 from simharness.services.system.definitions import ServiceTest
@@ -80,6 +81,8 @@ def repeat_rejection(name: str, event: Mapping[str, Any]) -> str:
         pytest.skip(event["reason"])
     if cause is Rejection.CANNOT_CHECK:
         raise ArgumentError(CHECK, event["reason"])
+    if cause is Rejection.NEEDS_EXECUTABLES:
+        raise NeedsExecutablesError(CHECK, "needs executables. Give one service `executable=True`")
     if cause is Rejection.NOT_IMPORTED:
         rule = (
             f"its module fails to import in the test peer: {event['reason'].rstrip('.')}. "

@@ -8,6 +8,9 @@ peer cannot be one.
 `scenarios.py` calls `choose_runtime`, which looks for such reasons in the commands and in the
 project's imports. The choice must not depend on where or how a package is installed. If it misses a
 reason, the program is refused when it attempts the unsupported operation.
+
+Only a run shows whether a test uses `world.check_consistency`, which needs executables. The search
+then starts again; see `NeedsExecutablesError`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -32,7 +32,7 @@ from simharness.services.arguments import argument_text, require_plain_arguments
 from simharness.services.peer_configs import PeerConfig, configs_for_pytest, configs_for_sim_test
 from simharness.services.runtime import Runtime, as_program, choose_runtime
 from simharness.services.system.definitions import Service, ServiceSystem, ServiceTest
-from simharness.simulator.process_formats.program_events import DIRECTORY_ADVICE, EXECUTABLE_KIND, PROGRAM_KIND
+from simharness.simulator.process_formats.program_events import DIRECTORY_ADVICE, PROGRAM_KIND
 from simharness.simulator.process_formats.service_test import (
     DJANGO_SETTINGS,
     TEST_PEER,
@@ -80,8 +80,10 @@ def _latency_ns(seed: int) -> int:
     return (1 + seed % _MAX_LATENCY_MS) * NS_PER_MS
 
 
-def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[Any]]) -> st.SearchStrategy[Scenario]:
-    """Return the scenarios of a test, without faults.
+def scenarios_of(
+    test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[Any]], runtime: Runtime | None = None
+) -> st.SearchStrategy[Scenario]:
+    """Return the scenarios of a test, without faults. `runtime` defaults to `runtime_of(test)`.
 
     Raises:
         InputError: If a file or a command is missing, or a setting is wrong.
@@ -89,7 +91,7 @@ def scenarios_of(test: ServiceTest, arguments: Mapping[str, st.SearchStrategy[An
     """
     system = test.system
     resolved = _resolve_test(test)
-    peers = _build_peers(system, resolved.configs, resolved.runtime)
+    peers = _build_peers(system, resolved.configs, runtime or runtime_of(test))
     services = services_of(system)
     function = f"{resolved.module}:{test.bound_name()}"
     require_plain_arguments(test, arguments)
@@ -148,16 +150,18 @@ def _forced_executables(services: Mapping[str, Service]) -> list[str]:
 
 
 def runtime_of(test: ServiceTest) -> Runtime:
-    """Return the runtime of a test's scenarios, with the reason for it."""
-    return _resolve_test(test).runtime
+    """Return the runtime with which a test's search starts, and the reason for it."""
+    resolved = _resolve_test(test)
+    forced = _forced_executables({**test.system.services, TEST_PEER: test.system.test})
+    return choose_runtime(resolved.configs, forced, resolved.import_root)
 
 
 class _ResolvedTest(NamedTuple):
-    """The name of a test's module, the settings of its peers as executables, and its runtime."""
+    """The name of a test's module, the directory from which it is imported, and its peers' settings as executables."""
 
     module: str
+    import_root: Path
     configs: dict[str, PeerConfig]
-    runtime: Runtime
 
 
 def _resolve_test(test: ServiceTest) -> _ResolvedTest:
@@ -167,12 +171,7 @@ def _resolve_test(test: ServiceTest) -> _ResolvedTest:
     import_root = next(folder for folder in file.parents if not folder.joinpath("__init__.py").exists())
     module = ".".join(file.relative_to(import_root).with_suffix("").parts)
     configs = configs_for_sim_test(system, test_dir=file.parent, import_root=import_root, test_module=module)
-    # A consistency check needs executables. Searching the source is only a guess: if the call is
-    # in another module, the first run tells the user to pass `executable=True`.
-    if "check_consistency" in file.read_text("utf-8", "replace") and system.services:
-        return _ResolvedTest(module, configs, Runtime(EXECUTABLE_KIND, "its module uses `check_consistency`"))
-    forced = _forced_executables({**system.services, TEST_PEER: system.test})
-    return _ResolvedTest(module, configs, choose_runtime(configs, forced, import_root))
+    return _ResolvedTest(module, import_root, configs)
 
 
 def _build_peers(system: ServiceSystem, configs: dict[str, PeerConfig], runtime: Runtime) -> tuple[PeerDecl, ...]:

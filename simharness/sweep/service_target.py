@@ -27,6 +27,7 @@ import msgspec
 from hypothesis.errors import InvalidArgument
 
 from simharness.search.coverage.fault_coverage import FaultCoverage, fault_coverage
+from simharness.search.loop import NeedsExecutablesError
 from simharness.search.settings import seed_number
 from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.services.faults.planner import Planner
@@ -80,6 +81,21 @@ class ServiceTarget(SearchableTarget):
                 self._test = loaded.value.searchable()
         except InvalidArgument as error:
             raise InputError(file=name, field="TARGET", rule=str(error)) from None
+        if self._test.with_executables is not None and self._needs_executables():
+            with self._using_overrides():
+                self._test = self._test.with_executables()
+
+    def _needs_executables(self) -> bool:
+        """Run the simplest example, and return whether it needs executables.
+
+        A sweep cannot start again as a search does, because all its processes must agree on the runtime.
+        """
+        try:
+            self._run(0, PlannedExample(own_seed="runtime", draw_seed="runtime", is_simplest=True))
+        except InputError as error:
+            # The sweep reports any other error when one of its own examples raises it.
+            return isinstance(error, NeedsExecutablesError)
+        return False
 
     def begin_search(self, first_seed: int) -> Planner:
         """Return a new planner for a sweep, or for one shard (a separately run subset of its seeds)."""

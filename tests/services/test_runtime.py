@@ -1,5 +1,6 @@
 """The choice between programs and executables."""
 
+import json
 import os
 import subprocess
 import sys
@@ -10,6 +11,7 @@ import pytest
 from simharness.services.runtime import Runtime, choose_runtime
 from simharness.support.errors import UnavailableError
 from tests.processes.executable.support import what_is_missing
+from tests.stateful.running import run_pytest
 
 
 def write(root: Path, files: dict[str, str]) -> None:
@@ -116,3 +118,80 @@ def test_an_import_changes_the_runtime_and_not_the_verdict(header: str, runtime:
     ):
         assert part in text
     assert text.count(f"\n  runtime: {runtime}") == 2
+
+
+_USES_A_HELPER = """
+import simharness as sim
+from checks import check_deposit
+
+system = sim.system(web=sim.service("python web.py", ready=80))
+
+@sim.test(system)
+def test_checked(world):
+    check_deposit(world)
+
+@sim.test(system)
+def test_plain(world):
+    pass  # no check_consistency
+"""
+_HELPER = """
+from urllib.request import urlopen
+
+def check_deposit(world):
+    with world.check_consistency(faults=False, settle_seconds=1):
+        urlopen("http://web/deposit", b"").close()
+"""
+_LOSES_UPDATES = """
+import sqlite3
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+def execute(statement):
+    return sqlite3.connect("bank.db", isolation_level=None).execute(statement).fetchone()
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        (balance,) = execute("SELECT balance FROM account")
+        execute(f"UPDATE account SET balance = {balance + 1}")
+        self.send_response(204)
+        self.end_headers()
+
+execute("CREATE TABLE IF NOT EXISTS account AS SELECT 0 AS balance")
+ThreadingHTTPServer(("", 80), Handler).serve_forever()
+"""
+
+
+@pytest.fixture
+def checked_project(tmp_path: Path) -> Path:
+    if reason := what_is_missing((), ()):
+        raise UnavailableError(reason)
+    write(tmp_path, {"test_web.py": _USES_A_HELPER, "checks.py": _HELPER, "web.py": _LOSES_UPDATES})
+    return tmp_path
+
+
+def searches_in(project: Path, *options: str) -> list[dict]:
+    run_pytest(project, "--sim-jobs=1", "--sim-json=out.json", *options)
+    return json.loads(project.joinpath("out.json").read_text())["searches"]
+
+
+@pytest.mark.slow
+def test_only_the_test_that_enters_a_consistency_check_gets_executables(checked_project: Path) -> None:
+    checked, plain = searches_in(checked_project, "--sim-examples=1")
+    assert checked["runtime"] == "executable, because the test uses `world.check_consistency`"
+    assert plain["runtime"].startswith("program")
+    assert not list(checked_project.glob(".simharness/known/*"))
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+def test_a_known_failure_of_a_check_is_replayed_with_executables(checked_project: Path) -> None:
+    (found,) = searches_in(checked_project, "-x", "-k", "checked")
+    (replayed,) = searches_in(checked_project, "-x", "-k", "checked", "--sim-examples=1")
+    assert (len(found["failures"]), len(replayed["failures"]), replayed["examples"]) == (1, 1, 0)
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+def test_a_sweep_of_a_check_gets_executables(checked_project: Path) -> None:
+    command = [sys.executable, "-m", "simharness", "sweep", "test_web::test_checked", "--seeds=0..5", "--jobs=1"]
+    done = subprocess.run(command, cwd=checked_project, capture_output=True, text=True, check=False)
+    assert (done.returncode, "Not serializable" in done.stdout) == (1, True), done.stdout + done.stderr

@@ -23,6 +23,7 @@ _REJECTION_NOTES: Final[Mapping[str, str]] = {
     Rejection.XFAIL: "the test function expects to fail: {}",
     Rejection.EXIT: "the test function ends pytest: {}",
     Rejection.CANNOT_CHECK: "`world.check_consistency` is refused: {}",
+    Rejection.NEEDS_EXECUTABLES: "`world.check_consistency` needs executables, but the file has programs",
     Rejection.NOT_IMPORTED: "the test module fails to import: {}",
     Rejection.NOT_RUN: "the test has not run: {}",
     Rejection.OTHER_PEERS: "the system of the test now has other peers than the file: {}",

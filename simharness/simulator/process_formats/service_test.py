@@ -94,6 +94,8 @@ class Rejection(StrEnum):
     """The function does not take the arguments of the scenario."""
     CANNOT_CHECK = "cannot check"
     """`world.check_consistency` is used wrongly, or cannot record a request."""
+    NEEDS_EXECUTABLES = "needs executables"
+    """The peers are programs, and the test has entered `world.check_consistency`."""
     NOT_IMPORTED = "not imported"
     """The test peer could not import the test module."""
     NOT_RUN = "not run"
