@@ -44,6 +44,7 @@ GRACE_SECONDS: Final = 60
 """How long an example may keep running after `--sim-seconds` has expired.
 
 This is enough for most examples to finish, and for a peer stuck in a busy loop to hit its limit.
+It does not apply once an example has begun to fail.
 """
 
 UpdateSaved = Callable[[Scenario, Provenance | None], Scenario]
@@ -69,6 +70,7 @@ class Budget:
     """Tracks whether a search has run out of examples, time, or faults to try."""
 
     def __init__(self, session: Session, options: Options, result: SearchResult, settings: SearchSettings) -> None:
+        self._workers = session.workers
         self._result = result
         self._settings = settings
         self._max_examples = settings.hypothesis.max_examples
@@ -101,14 +103,17 @@ class Budget:
         self._max_examples = min(self._max_examples, self.examples + examples)
 
     def ends_early(self) -> bool:
-        """Return whether `--sim-seconds` has expired or `--sim-all-faults` has nothing left to try.
+        """Return whether `--sim-seconds` has expired or `--sim-all-faults` has nothing left to try."""
+        return self.is_time_up() or self.has_tried_all_faults()
 
-        Call this after every example: it also resets the counts that identify the busiest peer.
-        """
+    def begin_example(self) -> None:
+        """Reset the counts that identify the busiest peer. Call this between examples."""
         self._turns_by_peer.clear()
-        return self.is_time_up() or (self._all_faults and self._is_all_faults_search_done())
 
-    def _is_all_faults_search_done(self) -> bool:
+    def has_tried_all_faults(self) -> bool:
+        """Return whether `--sim-all-faults` is set and has nothing left to try."""
+        if not self._all_faults:
+            return False
         fault_list = self._result.fault_list
         trial_list = fault_list.consistency
         if trial_list is not None:
@@ -139,7 +144,7 @@ class Budget:
 
     def _on_peer_turn(self, peer: str) -> None:
         self._turns_by_peer[peer] += 1
-        if self._is_grace_period_over():
+        if self._is_grace_period_over() and not self._workers.has_failing_job:
             raise _ExampleOverran
 
 

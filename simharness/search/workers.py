@@ -18,6 +18,7 @@ from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import cache
 from itertools import chain, islice
 from multiprocessing.connection import wait
 from pathlib import Path
@@ -31,8 +32,8 @@ from simharness.support.run_context import measured_coverage
 from simharness.support.run_context.coverage_arc import Arc
 from simharness.support.run_context.debugging import Debugging, current_debugging, debugging
 from simharness.support.run_context.process_snapshots import current_use, drop_snapshots, using_snapshots
-from simharness.support.run_context.progress import also_at_checkpoints
-from simharness.support.worker_process import WorkerEndedError, WorkerProcess, WorkerSetup
+from simharness.support.run_context.progress import also_at_checkpoints, on_failure
+from simharness.support.worker_process import WorkerEndedError, WorkerProcess, WorkerSetup, send_to_parent
 
 _Result_co = TypeVar("_Result_co", covariant=True)
 _Result = TypeVar("_Result")
@@ -75,6 +76,10 @@ class _Lookahead(Generic[_Job]):
             yield self._jobs[index]
             index += 1
 
+    def is_queued(self, job: object) -> bool:
+        """Return whether a job has been previewed, but not popped."""
+        return job in self._jobs
+
     def pop(self) -> _Job | None:
         if self._jobs or self._read_job():
             return self._jobs.popleft()
@@ -99,6 +104,10 @@ class _Answer(NamedTuple):
     value: Any
     arcs: list[Arc]
     """The code coverage of the job's peers. It counts only if the result is used."""
+
+
+class _FailureNotice:
+    """A worker's message that its job has begun to fail. The answer follows later."""
 
 
 class _Abandoned(KeyboardInterrupt):
@@ -140,7 +149,10 @@ class _WorkerMain:
         if speculative.series != self._series:  # the snapshots of an earlier test would only take memory
             self._series = speculative.series
             drop_snapshots()
-        return speculative.answer()
+        # One notice is enough, and many could fill the pipe while the main process is busy.
+        send_notice_once = cache(lambda: send_to_parent(_FailureNotice()))
+        with on_failure(send_notice_once):
+            return speculative.answer()
 
 
 @dataclass(eq=False)
@@ -150,6 +162,11 @@ class _StartedJob:
     job: Job[Any]
     is_done: bool = False
     answer: _Answer | None = None
+    is_failing: bool = False
+    """Whether a run of the job has called `notify_failure`."""
+
+    def mark_failing(self) -> None:
+        self.is_failing = True
 
 
 class Workers:
@@ -203,6 +220,11 @@ class Workers:
         """The number of processes that have finished a job since `begin`, including the main process."""
         return 1 + len(self._used_workers)
 
+    @property
+    def has_failing_job(self) -> bool:
+        """Whether a job has begun to fail, in any process, and its result has not been returned yet."""
+        return any(started.is_failing for started in self._started)
+
     def begin(
         self,
         kinds: KindRegistry,
@@ -243,15 +265,19 @@ class Workers:
                 self.close()
                 self._worker_setup = inherited
 
-    def map(self, jobs: Iterator[_Job | None], left: Callable[[], int]) -> Iterator[tuple[_Job, Any]]:
+    def map(
+        self, jobs: Iterator[_Job | None], left: Callable[[], int], is_time_up: Callable[[], bool] = lambda: False
+    ) -> Iterator[tuple[_Job, Any]]:
         """Yield each job with its result, in order, while workers run the next ones.
 
         Args:
             jobs: Yields None while its next job depends on a result that the caller has not had yet.
             left: Estimates how many more results the caller wants. At 0 the map ends.
+            is_time_up: Once this is true, the map continues only as far as the last job that has begun to fail.
         """
         upcoming = _Lookahead(jobs)
-        while (count := left()) > 0:
+        count = left()
+        while count > 0:
             job = upcoming.pop()
             if job is None:
                 return
@@ -260,6 +286,13 @@ class Workers:
             self.expect(islice(upcoming, count - 1), count - 1)  # more may be ready while the caller handles the result
             yield job, result
             self._expected = iter(())  # its position in `upcoming` is about to change
+            self._drop_jobs_outside(upcoming)
+            count = left()
+            if is_time_up():
+                self.serve()
+                if not self.has_failing_job:
+                    return
+                count = min(count, 1)  # so that no further job is expected
 
     def expect(self, jobs: Iterable[Job[Any]], left: int) -> None:
         """Announce the likely next jobs, in order. `left` estimates the total. `jobs` is consumed lazily."""
@@ -288,7 +321,11 @@ class Workers:
             # No worker took the job, or its run failed, or the worker is slow, as on its first job.
             # Run the job here, and use whichever result comes first.
             if requested.answer is None:
-                with suppress(_Abandoned), also_at_checkpoints(lambda _: self._serve_or_abandon(requested)):
+                with (
+                    suppress(_Abandoned),
+                    also_at_checkpoints(lambda _: self._serve_or_abandon(requested)),
+                    on_failure(requested.mark_failing),
+                ):
                     return self._run_timed(lambda: job(self._kinds))
         finally:
             with suppress(ValueError):  # the bounded queue may have dropped it
@@ -318,6 +355,12 @@ class Workers:
             process.ask_to_end()
         for process in processes:
             process.await_end()
+
+    def _drop_jobs_outside(self, upcoming: _Lookahead[Any]) -> None:
+        """Drop the shrinker's wrong guesses, which often fail and must not count in `has_failing_job`."""
+        for started in list(self._started):
+            if not upcoming.is_queued(started.job):
+                self._started.remove(started)
 
     def _find_or_reserve(self, job: Job[Any]) -> _StartedJob:
         """Return the job's entry in `_started`. If it has none, add one so that no worker takes the job."""
@@ -360,7 +403,7 @@ class Workers:
         if claimed is None:
             return False
         speculative, started = claimed
-        with also_at_checkpoints(self.serve):
+        with also_at_checkpoints(self.serve), on_failure(started.mark_failing):
             started.answer = self._run_timed(speculative.answer)
             started.is_done = True
         return True
@@ -384,11 +427,15 @@ class Workers:
         # Remove the worker while reading, so that it is not reused after Ctrl-C in mid-answer.
         started = self._processes.pop(process)
         assert started is not None
-        started.is_done = True
         try:
             answer = pickle.loads(process.answer())  # noqa: S301  # our worker wrote it
         except WorkerEndedError as ended:
             answer = ended
+        if isinstance(answer, _FailureNotice):
+            started.mark_failing()
+            self._processes[process] = started
+            return
+        started.is_done = True
         if isinstance(answer, BaseException):
             # The job runs here instead. The worker may have been killed for lack of memory, so do not replace it.
             process.end()

@@ -66,6 +66,7 @@ class SearchableProperty(Searchable):
         def example(data: st.DataObject) -> None:
             __tracebackhide__ = True
             nonlocal hypothesis_saw_error
+            budget.begin_example()
             try:
                 # Checkpoints enforce the time limit, which must not cut off the repetition of an error.
                 with at_checkpoints(None) if hypothesis_saw_error else nullcontext():

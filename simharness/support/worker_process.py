@@ -1,8 +1,9 @@
 """A worker process that applies one function to each item that it receives.
 
 The parent holds a `WorkerProcess`, and the child runs `serve`. They exchange pickles over a socket:
-first the function, and then one result or exception for each item. The worker is a fresh interpreter,
-and never outlives its parent, even if the parent is killed with SIGKILL.
+first the function, and then one result or exception for each item. The function may call `send_to_parent`
+before it returns. The worker is a fresh interpreter, and never outlives its parent, even if the parent
+is killed with SIGKILL.
 """
 
 import os
@@ -13,6 +14,7 @@ import sys
 import weakref
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from contextvars import ContextVar
 from functools import cache
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -30,6 +32,7 @@ _CLEANUP_S: Final = 5
 """How long a worker may take to stop its processes and remove its files before it is killed."""
 _WORKER_CODE: Final = f"import sys; sys.path[:0] = sys.argv[1:]; from {__name__} import serve; serve()"
 _INITIAL_SYS_PATH: Final = tuple(sys.path)
+_PIPE_TO_PARENT: Final[ContextVar[Connection]] = ContextVar("simharness_pipe_to_parent")
 
 
 def _do_nothing() -> None:
@@ -140,10 +143,16 @@ def _kill_worker(process: ChildProcess, pipe: Connection) -> None:
     pipe.close()
 
 
+def send_to_parent(message: object) -> None:
+    """In a worker, send a message ahead of the item's result. The parent reads it with an extra call of `answer`."""
+    _PIPE_TO_PARENT.get().send(message)
+
+
 def serve() -> None:
     """Run a worker: answer the items on standard input, which is a socket, until it is closed."""
     # Move the socket away from standard input, so that user code cannot read from it.
     pipe = Connection(os.dup(0))
+    _PIPE_TO_PARENT.set(pipe)
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.register_at_fork(after_in_child=pipe.close)  # else the parent would not notice that this process has ended
     signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDS_A_WORKER)

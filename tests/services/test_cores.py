@@ -2,6 +2,7 @@
 
 import os
 import re
+import time
 from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
@@ -20,6 +21,7 @@ from simharness.services.faults.planner import BaselinePlanner
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
 from simharness.simulator.scenario_files.emit import emit
+from simharness.support.run_context.progress import notify_failure
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import rows
 from simharness.sweep.target import Totals
@@ -166,6 +168,36 @@ def test_a_job_that_fails_in_a_worker_runs_here_and_no_worker_stays() -> None:
     with pytest.raises(ProcessLookupError):
         os.kill(first, 0)
     assert [process_of(number) == here for number in (1, 2, 1, 3, 1)] == [False, True, False, True, True]
+
+
+class Failing(NamedTuple):
+    """Job 1 begins to fail, and continues until the file `release` exists. In this process, job 0 waits for that failure."""
+
+    number: int
+    release: Path
+
+    def __call__(self, _kinds) -> int:
+        workers = session_options.current().workers
+        if self.number == 0:
+            while not workers.has_failing_job:
+                workers.serve()
+                time.sleep(0.01)
+            self.release.touch()
+        if self.number == 1:
+            notify_failure()
+            while not self.release.exists():
+                time.sleep(0.01)
+        return self.number
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("from_workers")
+def test_a_job_that_has_begun_to_fail_in_a_worker_outlasts_the_time_limit(tmp_path: Path) -> None:
+    jobs = (Failing(number, tmp_path / "release") for number in range(10))
+    with session_options.using(Options(jobs=2)) as session:
+        session.workers.begin(KINDS, [])
+        results = [result for _, result in session.workers.map(jobs, lambda: 10, is_time_up=lambda: True)]
+    assert results == [0, 1]
 
 
 def test_cheap_jobs_start_no_worker(monkeypatch: pytest.MonkeyPatch) -> None:

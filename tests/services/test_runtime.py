@@ -195,3 +195,29 @@ def test_a_sweep_of_a_check_gets_executables(checked_project: Path) -> None:
     command = [sys.executable, "-m", "simharness", "sweep", "test_web::test_checked", "--seeds=0..5", "--jobs=1"]
     done = subprocess.run(command, cwd=checked_project, capture_output=True, text=True, check=False)
     assert (done.returncode, "Not serializable" in done.stdout) == (1, True), done.stdout + done.stderr
+
+
+_TIME_ENDS_AT_A_FAILURE = """
+from simharness.pytest_plugin.progress import TerminalObserver
+from simharness.services.orchestrator.orchestrator import Orchestrator
+
+failures = []
+on_event = Orchestrator._on_event
+
+def watching(*arguments):
+    action = on_event(*arguments)
+    if getattr(action, "event", {}).get("kind") == "ProgramFailed":
+        failures.append(action)
+    return action
+
+Orchestrator._on_event = watching
+TerminalObserver.stopwatch = lambda *_: lambda: bool(failures)  # the grace period ends too
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+def test_the_time_limit_drops_no_trial_that_has_begun_to_fail(checked_project: Path) -> None:
+    write(checked_project, {"conftest.py": _TIME_ENDS_AT_A_FAILURE})
+    (search,) = searches_in(checked_project, "-k", "checked", "--sim-seconds=1")
+    assert len(search["failures"]) == 1

@@ -1,9 +1,11 @@
-"""Two hooks through which callers can follow a run while it is in progress.
+"""Three hooks through which callers can follow a run while it is in progress.
 
 - Progress messages: code calls `announce` before a slow step. The pytest plugin and the command line
   display the message by `listening`. This never affects the run.
 - Checkpoints: `checkpoint` is called each time a peer's process has run and handed back control.
   A callback from `at_checkpoints` may raise an interrupt there to abandon the run.
+- Failures: `notify_failure` is called as soon as a run has a failure, long before its verdict. A
+  callback from `on_failure` can then keep a time limit from abandoning the run.
 """
 
 from collections.abc import Callable, Iterator
@@ -15,6 +17,7 @@ ProgressListener = Callable[[str, bool], None]
 """Takes the text of a step, and whether each run repeats that step."""
 _LISTENER: Final[ContextVar[ProgressListener | None]] = ContextVar("simharness_progress", default=None)
 _CHECKPOINT: Final[ContextVar[Callable[[str], None] | None]] = ContextVar("simharness_checkpoint", default=None)
+_ON_FAILURE: Final[ContextVar[Callable[[], None] | None]] = ContextVar("simharness_on_failure", default=None)
 
 
 @contextmanager
@@ -74,3 +77,19 @@ def checkpoint(peer: str) -> None:
     """Report that a peer's process has just run. The callback may raise an interrupt."""
     if (function := _CHECKPOINT.get()) is not None:
         function(peer)
+
+
+@contextmanager
+def on_failure(function: Callable[[], None]) -> Iterator[None]:
+    """Call `function` at each `notify_failure` in a block, instead of any outer callback."""
+    token = _ON_FAILURE.set(function)
+    try:
+        yield
+    finally:
+        _ON_FAILURE.reset(token)
+
+
+def notify_failure() -> None:
+    """Report that the current run has a failure. This never affects the run."""
+    if (function := _ON_FAILURE.get()) is not None:
+        function()
