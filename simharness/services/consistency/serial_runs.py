@@ -30,7 +30,7 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import ArgumentError
 from simharness.support.run_context.debugging import debugging
 from simharness.support.run_context.process_snapshots import using_snapshots
-from simharness.support.run_context.progress import announce
+from simharness.support.run_context.progress import announce, on_failure
 from simharness.support.run_context.recording import using_recording
 from simharness.support.units import NS_PER_MS
 
@@ -199,7 +199,8 @@ class SerialRuns:
         if variation is Variation.OTHER_SEED:
             test = replace(self._test, seed=self._test.seed ^ 2, latency_ns=self._test.latency_ns + NS_PER_MS)
             scenario = replace(scenario, test=test, seed=scenario.seed ^ 1)
-        with debugging(None), using_snapshots(), using_recording(None):
+        # An error in a serial run is an observation, and not a failure of the job that needs the run.
+        with debugging(None), using_snapshots(), using_recording(None), on_failure(lambda: None):
             records = self._run_with(scenario, prepared.conductor)
         observation = prepared.conductor.observation(records)
         if variation is not Variation.NONE:
