@@ -155,5 +155,8 @@ def _describe_outcome(outcome: object) -> str:
     if isinstance(outcome, AssertionError) and str(outcome):
         return f"failed: {outcome}"  # `repr` would put the lines of pytest's comparison into one
     if outcome is None:
-        return "returned None, which counts as false. If the function only asserts, end it with `return True`"
+        return (
+            "returned None, which counts as false. "
+            "If the function only asserts, put `return True` directly after the last `assert`, in the same block"
+        )
     return f"{'raised' if isinstance(outcome, Exception) else 'returned'} {outcome!r}"

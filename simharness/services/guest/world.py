@@ -232,8 +232,8 @@ class World:
     def eventually(self, condition: Callable[[], _T], seconds: float = 30) -> _T:
         """Poll a function until it returns a truthy value, and return that value. Await this if the function is async.
 
-        Errors and None count as false. To wait for assertions, end the function with `return True`. Prefer this form,
-        because its failure shows the compared values.
+        Errors and None count as false. To wait for assertions, put `return True` directly after the last `assert`, in
+        the same block. Prefer this form, because its failure shows the compared values.
 
         Raises:
             AssertionError: After `seconds`, with the last value or error. A blocking call that succeeds too late also fails.

@@ -77,7 +77,7 @@ def passes(world, order):
         world.eventually(has_three, seconds=0.1)
     with pytest.raises(AssertionError, match="the last call returned None"):
         world.eventually(lambda: get().get("missing"), seconds=0.1)
-    with pytest.raises(AssertionError, match=r"returned None, .* end it with `return True`"):
+    with pytest.raises(AssertionError, match=r"returned None, .* after the last `assert`, in the same block"):
         world.eventually(skips_its_assert, seconds=0.1)
     with pytest.raises(TypeError, match="yields"):
         world.eventually(lambda: (yield))
