@@ -17,10 +17,12 @@ DEVICES: Final = ("/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/ur
 
 NETWORK_REMEDY: Final = (
     "C code opens real sockets, which bypass the simulated network. "
-    'Run this peer with `kind = "executable"`, or use a package that is written in Python'
+    'Run this peer with `kind = "executable"`, or use a package that is written in Python. '
+    "In a service test, pass `executable=True` to `sim.service`"
 )
 PROCESS_REMEDY: Final = (
-    'a peer of the kind `program` is one process. Run it with `kind = "executable"`, which may start others'
+    'a peer of the kind `program` is one process. Run it with `kind = "executable"`, which may start others. '
+    "In a service test, pass `executable=True` to `sim.service`"
 )
 MACHINE_REMEDY: Final = "it would change the real machine or one of its processes. Leave this call out in tests"
 _FILE_REMEDY: Final = (
