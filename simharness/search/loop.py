@@ -52,11 +52,16 @@ UpdateSaved = Callable[[Scenario, Provenance | None], Scenario]
 
 
 class NeedsExecutablesError(ArgumentError):
-    """An example with programs has used a feature that only executables have.
+    """A test with programs turns out to need executables, for an example or for a known failure.
 
     The runner then starts the search again with `Searchable.with_executables`. The user sees this
     error only if that is not possible.
     """
+
+    def __init__(self, where: str, reason: str) -> None:
+        super().__init__(where, "needs executables. Give one service `executable=True`")
+        self.reason = reason
+        """What reports give as the reason for the runtime."""
 
 
 class _ExampleOverran(KeyboardInterrupt):
@@ -163,8 +168,8 @@ class Searchable(ABC):
     """The name of a property's class, used in the code snippet of a failure report."""
     runtime: str = ""
     """A line for the report, saying which runtime a service test uses and why."""
-    with_executables: Callable[[], "Searchable"] | None = None
-    """Returns the same service test with executables in place of its programs. None if it has no programs."""
+    with_executables: Callable[[str], "Searchable"] | None = None
+    """Returns the same service test with executables in place of its programs, given the reason. None if it has no programs."""
     update_saved: UpdateSaved
     """Called on a known failure's scenario before it is replayed."""
     start: Hashable | None = None

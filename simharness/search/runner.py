@@ -8,7 +8,7 @@ it takes four steps:
 3. Check the coverage goals, since the examples may have tested nothing.
 4. Rerun the largest example in new processes, since a run may depend on its process.
 
-If an example shows that a test with programs needs executables, all four steps start again.
+If an example or a known failure shows that a test with programs needs executables, all four steps start again.
 
 The result is marked as finished only at the end, so an error or interrupt cannot leave a Pass.
 
@@ -54,11 +54,12 @@ def search(test: Searchable) -> SearchResult:
     with handlers_interrupting(), watching_sources(), session.around_search(test) as caller:
         try:
             return _Search(test, session, caller).run()
-        except NeedsExecutablesError:
+        except NeedsExecutablesError as error:
             if test.with_executables is None:
                 raise
+            restarted_test = test.with_executables(error.reason)
         session.discard_latest_result()
-        return _Search(test.with_executables(), session, caller).run()
+        return _Search(restarted_test, session, caller).run()
 
 
 def search_each(tests: Iterable[Searchable]) -> None:

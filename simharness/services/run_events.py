@@ -82,7 +82,7 @@ def repeat_rejection(name: str, event: Mapping[str, Any]) -> str:
     if cause is Rejection.CANNOT_CHECK:
         raise ArgumentError(CHECK, event["reason"])
     if cause is Rejection.NEEDS_EXECUTABLES:
-        raise NeedsExecutablesError(CHECK, "needs executables. Give one service `executable=True`")
+        raise NeedsExecutablesError(CHECK, reason="the test uses `world.check_consistency`")
     if cause is Rejection.NOT_IMPORTED:
         rule = (
             f"its module fails to import in the test peer: {event['reason'].rstrip('.')}. "

@@ -47,6 +47,8 @@ _MAX_LAG: Final = 1_024
 is higher than under pytest: a sweep may have a whole cluster to keep busy."""
 _MAX_ATTEMPTS: Final = 100
 """How many runs `draw` tries before it gives up on finding one that is not rejected."""
+_MAX_PROBES: Final = 20
+"""The same limit for `_choose_runtime`. It is lower, because each process of a sweep repeats these runs."""
 _PLANNED_FIELD: Final = "trial"
 """The key under which saved rows store their `PlannedExample`."""
 
@@ -81,21 +83,26 @@ class ServiceTarget(SearchableTarget):
                 self._test = loaded.value.searchable()
         except InvalidArgument as error:
             raise InputError(file=name, field="TARGET", rule=str(error)) from None
-        if self._test.with_executables is not None and self._needs_executables():
-            with self._using_overrides():
-                self._test = self._test.with_executables()
+        self._choose_runtime()
 
-    def _needs_executables(self) -> bool:
-        """Run the simplest example, and return whether it needs executables.
+    def _choose_runtime(self) -> None:
+        """Switch to executables if the first example that is not rejected needs them.
 
         A sweep cannot start again as a search does, because all its processes must agree on the runtime.
         """
+        if self._test.with_executables is None:
+            return
         try:
-            self._run(0, PlannedExample(own_seed="runtime", draw_seed="runtime", is_simplest=True))
-        except InputError as error:
-            # The sweep reports any other error when one of its own examples raises it.
-            return isinstance(error, NeedsExecutablesError)
-        return False
+            for attempt in range(_MAX_PROBES):
+                seed = f"runtime {attempt}"
+                probe = self._run(0, PlannedExample(own_seed=seed, draw_seed=seed, is_simplest=attempt == 0))
+                if not probe.findings.is_rejected:
+                    return
+        except NeedsExecutablesError as error:
+            with self._using_overrides():
+                self._test = self._test.with_executables(error.reason)
+        except InputError:
+            pass  # the sweep reports it when one of its own examples raises it
 
     def begin_search(self, first_seed: int) -> Planner:
         """Return a new planner for a sweep, or for one shard (a separately run subset of its seeds)."""

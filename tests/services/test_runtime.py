@@ -134,6 +134,19 @@ def test_checked(world):
 def test_plain(world):
     pass  # no check_consistency
 """
+_SIMPLEST_EXAMPLE_HAS_NO_CHECK = """
+from hypothesis import reject, strategies as st
+
+import simharness as sim
+from checks import check_deposit
+
+@sim.test(sim.system(web=sim.service("python web.py", ready=80)), amount=st.integers(0, 1000))
+def test_checked(world, amount):
+    if amount > 0:
+        check_deposit(world)
+    else:
+        {otherwise}
+"""
 _HELPER = """
 from urllib.request import urlopen
 
@@ -184,6 +197,7 @@ def test_only_the_test_that_enters_a_consistency_check_gets_executables(checked_
 @pytest.mark.slow
 @pytest.mark.nightly
 def test_a_known_failure_of_a_check_is_replayed_with_executables(checked_project: Path) -> None:
+    write(checked_project, {"test_web.py": _SIMPLEST_EXAMPLE_HAS_NO_CHECK.format(otherwise="pass")})
     (found,) = searches_in(checked_project, "-x", "-k", "checked")
     (replayed,) = searches_in(checked_project, "-x", "-k", "checked", "--sim-examples=1")
     assert (len(found["failures"]), len(replayed["failures"]), replayed["examples"]) == (1, 1, 0)
@@ -192,6 +206,7 @@ def test_a_known_failure_of_a_check_is_replayed_with_executables(checked_project
 @pytest.mark.slow
 @pytest.mark.nightly
 def test_a_sweep_of_a_check_gets_executables(checked_project: Path) -> None:
+    write(checked_project, {"test_web.py": _SIMPLEST_EXAMPLE_HAS_NO_CHECK.format(otherwise="reject()")})
     command = [sys.executable, "-m", "simharness", "sweep", "test_web::test_checked", "--seeds=0..5", "--jobs=1"]
     done = subprocess.run(command, cwd=checked_project, capture_output=True, text=True, check=False)
     assert (done.returncode, "Not serializable" in done.stdout) == (1, True), done.stdout + done.stderr
