@@ -209,7 +209,9 @@ class Workers:
         self._target_workers = 0
         """How many workers to keep busy."""
         self._expected: Iterator[_SpeculativeJob] = iter(())
-        self._started: deque[_StartedJob] = deque(maxlen=_MAX_STARTED_JOBS)
+        self._upcoming: _Lookahead[Any] = _Lookahead(iter(()))
+        """The jobs that `map` has yet to run."""
+        self._started: list[_StartedJob] = []
         """The running and finished jobs whose results have not been returned, without duplicates."""
         self._job_seconds: list[float] = []
         """The wall time of each job that ran in the main process."""
@@ -275,24 +277,17 @@ class Workers:
             left: Estimates how many more results the caller wants. At 0 the map ends.
             is_time_up: Once this is true, the map continues only as far as the last job that has begun to fail.
         """
-        upcoming = _Lookahead(jobs)
+        self._upcoming = _Lookahead(jobs)
         count = left()
         while count > 0:
-            job = upcoming.pop()
+            job = self._upcoming.pop()
             if job is None:
                 return
-            self.expect(islice(upcoming, count - 1), count)
-            result = self.result(job)
-            self.expect(islice(upcoming, count - 1), count - 1)  # more may be ready while the caller handles the result
-            yield job, result
-            self._expected = iter(())  # its position in `upcoming` is about to change
-            self._drop_jobs_outside(upcoming)
+            yield job, self._result_with_lookahead(job, count)
+            self._drop_guesses()
             count = left()
             if is_time_up():
-                self.serve()
-                if not self.has_failing_job:
-                    return
-                count = min(count, 1)  # so that no further job is expected
+                count = min(count, self._jobs_after_time_limit())
 
     def expect(self, jobs: Iterable[Job[Any]], left: int) -> None:
         """Announce the likely next jobs, in order. `left` estimates the total. `jobs` is consumed lazily."""
@@ -311,6 +306,7 @@ class Workers:
     def forget(self) -> None:
         """Drop the expected jobs and all results that have not been requested."""
         self._expected = iter(())
+        self._upcoming = _Lookahead(iter(()))
         self._started.clear()
 
     def result(self, job: Job[_Result]) -> _Result:
@@ -328,7 +324,7 @@ class Workers:
                 ):
                     return self._run_timed(lambda: job(self._kinds))
         finally:
-            with suppress(ValueError):  # the bounded queue may have dropped it
+            with suppress(ValueError):  # `_add_started` may have dropped it
                 self._started.remove(requested)
         assert requested.answer is not None
         measured_coverage.store(requested.answer.arcs)
@@ -356,11 +352,34 @@ class Workers:
         for process in processes:
             process.await_end()
 
-    def _drop_jobs_outside(self, upcoming: _Lookahead[Any]) -> None:
-        """Drop the shrinker's wrong guesses, which often fail and must not count in `has_failing_job`."""
-        for started in list(self._started):
-            if not upcoming.is_queued(started.job):
-                self._started.remove(started)
+    def _result_with_lookahead(self, job: Job[_Result], count: int) -> _Result:
+        """Return the result of the first of `count` jobs of a map, while workers run the others."""
+        self.expect(islice(self._upcoming, count - 1), count)
+        result = self.result(job)
+        # More jobs may become ready while the caller handles the result.
+        self.expect(islice(self._upcoming, count - 1), count - 1)
+        return result
+
+    def _jobs_after_time_limit(self) -> int:
+        """Return 1 while a job is failing, or else 0. A higher count would make workers start further jobs."""
+        self.serve()
+        return 1 if self.has_failing_job else 0
+
+    def _guesses(self) -> list[_StartedJob]:
+        """Return the started jobs that no map has queued, oldest first. The shrinker starts such jobs."""
+        return [started for started in self._started if not self._upcoming.is_queued(started.job)]
+
+    def _drop_guesses(self) -> None:
+        """Clean up between two jobs of a map. Wrong guesses often fail, and must not count in `has_failing_job`."""
+        self._expected = iter(())  # its position in `_upcoming` is about to change
+        for guess in self._guesses():
+            self._started.remove(guess)
+
+    def _add_started(self, started: _StartedJob) -> None:
+        """Add an entry to `_started`. To make room, drop only a guess, because a map's job may be failing."""
+        if len(self._started) >= _MAX_STARTED_JOBS and (guesses := self._guesses()):
+            self._started.remove(guesses[0])
+        self._started.append(started)
 
     def _find_or_reserve(self, job: Job[Any]) -> _StartedJob:
         """Return the job's entry in `_started`. If it has none, add one so that no worker takes the job."""
@@ -368,7 +387,7 @@ class Workers:
             if started.job == job:
                 return started
         reserved = _StartedJob(job, is_done=True)  # there is no speculative run to wait for
-        self._started.append(reserved)
+        self._add_started(reserved)
         return reserved
 
     def _work_while_waiting(self, requested: _StartedJob) -> None:
@@ -393,7 +412,7 @@ class Workers:
         for speculative in self._expected:
             if all(started.job != speculative.job for started in self._started):
                 entry = _StartedJob(speculative.job)
-                self._started.append(entry)
+                self._add_started(entry)
                 return speculative, entry
         return None
 

@@ -200,6 +200,20 @@ def test_a_job_that_has_begun_to_fail_in_a_worker_outlasts_the_time_limit(tmp_pa
     assert results == [0, 1]
 
 
+def test_wrong_guesses_do_not_evict_a_failing_job(monkeypatch: pytest.MonkeyPatch) -> None:
+    workers = Workers(2)
+    workers.begin(KINDS, [])
+    workers._target_workers = 1
+    monkeypatch.setattr(workers, "_send_to_worker", lambda _, started: started.mark_failing())
+    monkeypatch.setattr("simharness.search.workers._MAX_STARTED_JOBS", 4)
+    jobs = [Where(number, os.getpid()) for number in range(10)]
+    results = workers.map(iter(jobs[:2]), lambda: 10, is_time_up=lambda: True)
+    next(results)
+    workers.expect(jobs[2:], left=10)  # as the shrinker does
+    workers.serve()
+    assert [job for job, _ in results] == [jobs[1]]
+
+
 def test_cheap_jobs_start_no_worker(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("simharness.search.workers.real_seconds", iter(range(0, 10**6, 5)).__next__)
     monkeypatch.setattr("simharness.search.workers._WORK_PER_WORKER_S", 4_000)  # so that a job takes 5 ms
