@@ -27,6 +27,7 @@ from simharness.search.settings import OwnSettings, SearchSettings, choose_setti
 from simharness.search.shrink.origin import Provenance
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.errors import ArgumentError
 from simharness.support.run_context.process_snapshots import drop_snapshots
 from simharness.support.run_context.progress import at_checkpoints
 from simharness.support.run_context.source_watch import watching_sources
@@ -43,10 +44,24 @@ GRACE_SECONDS: Final = 60
 """How long an example may keep running after `--sim-seconds` has expired.
 
 This is enough for most examples to finish, and for a peer stuck in a busy loop to hit its limit.
+It does not apply once an example has begun to fail.
 """
 
 UpdateSaved = Callable[[Scenario, Provenance | None], Scenario]
 """Adapts a saved scenario to the current version of its test, or raises `OutdatedError`."""
+
+
+class NeedsExecutablesError(ArgumentError):
+    """A test with programs turns out to need executables, for an example or for a known failure.
+
+    The runner then starts the search again with `Searchable.with_executables`. The user sees this
+    error only if that is not possible.
+    """
+
+    def __init__(self, where: str, reason: str) -> None:
+        super().__init__(where, "needs executables. Give one service `executable=True`")
+        self.reason = reason
+        """What reports give as the reason for the runtime."""
 
 
 class _ExampleOverran(KeyboardInterrupt):
@@ -60,6 +75,7 @@ class Budget:
     """Tracks whether a search has run out of examples, time, or faults to try."""
 
     def __init__(self, session: Session, options: Options, result: SearchResult, settings: SearchSettings) -> None:
+        self._workers = session.workers
         self._result = result
         self._settings = settings
         self._max_examples = settings.hypothesis.max_examples
@@ -92,14 +108,17 @@ class Budget:
         self._max_examples = min(self._max_examples, self.examples + examples)
 
     def ends_early(self) -> bool:
-        """Return whether `--sim-seconds` has expired or `--sim-all-faults` has nothing left to try.
+        """Return whether `--sim-seconds` has expired or `--sim-all-faults` has nothing left to try."""
+        return self.is_time_up() or self.has_tried_all_faults()
 
-        Call this after every example: it also resets the counts that identify the busiest peer.
-        """
+    def begin_example(self) -> None:
+        """Reset the counts that identify the busiest peer. Call this between examples."""
         self._turns_by_peer.clear()
-        return self.is_time_up() or (self._all_faults and self._is_all_faults_search_done())
 
-    def _is_all_faults_search_done(self) -> bool:
+    def has_tried_all_faults(self) -> bool:
+        """Return whether `--sim-all-faults` is set and has nothing left to try."""
+        if not self._all_faults:
+            return False
         fault_list = self._result.fault_list
         trial_list = fault_list.consistency
         if trial_list is not None:
@@ -130,7 +149,7 @@ class Budget:
 
     def _on_peer_turn(self, peer: str) -> None:
         self._turns_by_peer[peer] += 1
-        if self._is_grace_period_over():
+        if self._is_grace_period_over() and not self._workers.has_failing_job:
             raise _ExampleOverran
 
 
@@ -149,6 +168,8 @@ class Searchable(ABC):
     """The name of a property's class, used in the code snippet of a failure report."""
     runtime: str = ""
     """A line for the report, saying which runtime a service test uses and why."""
+    with_executables: Callable[[str], "Searchable"] | None = None
+    """Returns the same service test with executables in place of its programs, given the reason. None if it has no programs."""
     update_saved: UpdateSaved
     """Called on a known failure's scenario before it is replayed."""
     start: Hashable | None = None
