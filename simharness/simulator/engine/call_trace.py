@@ -17,6 +17,7 @@ import msgspec
 from simharness.simulator.hosts.host import Wire
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.process_formats.interactions import RequestEffect
+from simharness.simulator.process_formats.origins import StatementOrigin
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.safe_repr import describe_exception, shown
 
@@ -61,6 +62,10 @@ class Request(NamedTuple):
     """Whether the request leaves an SQL transaction open."""
     connection: int = 0
     """See `Reading.connection`."""
+    client_port: int | None = None
+    """The client's TCP port. None for a statement of SQLite."""
+    origin: StatementOrigin | None = None
+    """The code that has sent the request, if that is known."""
 
     @property
     def end_ns(self) -> int | None:
