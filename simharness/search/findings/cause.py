@@ -28,6 +28,8 @@ class ProofStep(msgspec.Struct, frozen=True, kw_only=True):
     action: str
     """What it does, such as `writes on_hold = true`."""
     statement: str = ""
+    outcome: str = ""
+    """The reply to the statement, or why it has none."""
     line: CodeLine | None = None
 
 
@@ -38,8 +40,18 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True):
     """None if no name certainly fits."""
     table: str
     """The table on which the anomaly happens. Empty if that is unknown."""
+    requests: tuple[str, ...] = ()
+    """The names of the requests, if the anomaly and the table alone could be shared by different bugs."""
     title: str
     """Such as `Lost update of ticket.on_hold`, or a plain description."""
     proof: tuple[ProofStep, ...] = ()
     line_to_fix: CodeLine | None = None
     usual_fix: str = ""
+
+    @property
+    def group(self) -> tuple[str, ...]:
+        """What the trials of one bug have in common.
+
+        A missing transaction is a bug of one handler, so the partial writes of different requests stay apart.
+        """
+        return (self.anomaly or self.title, self.table, *self.requests)

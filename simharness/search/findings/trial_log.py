@@ -1,0 +1,375 @@
+"""Lists what the services did during a consistency trial. The diagnosis and the report both read this log.
+
+A *call* is an SQL statement, a Redis command or another request of a service. Its *sender* is the HTTP request
+or the job that it belongs to (see `senders.py`). A call's *tables* are SQL tables, or the keys of another store.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+import msgspec
+
+from simharness.search.findings import sql_text
+from simharness.search.findings.senders import (
+    HTTP_REQUEST,
+    Connection,
+    Transaction,
+    connection_of,
+    named_requests,
+    senders_of,
+)
+from simharness.search.program_report import failure_title
+from simharness.simulator.engine.call_trace import Request
+from simharness.simulator.process_formats.consistency import (
+    INCONSISTENCY,
+    ConsistencyTrial,
+    Inconsistency,
+    RowDifference,
+    TrialFault,
+)
+from simharness.simulator.process_formats.interactions import RequestEffect, interaction_of
+from simharness.simulator.process_formats.origins import CodeLine
+from simharness.simulator.process_formats.program_events import PROGRAM_FAILED
+from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
+from simharness.simulator.scenario.checks import Event, Trace
+from simharness.simulator.scenario.mutations import PeerKill, ProcessExit, Stall
+from simharness.simulator.scenario.scenario import trial_of
+
+_ROW_COUNT: Final = re.compile(r"^(?:SELECT|UPDATE|DELETE|INSERT 0) (\d+)")
+"""How PostgreSQL says how many rows a statement has returned or changed."""
+_NO_ROWS: Final = re.compile(r"(?:OK, )?0 rows")
+
+
+@dataclass(frozen=True, eq=False, kw_only=True)
+class Call:
+    """One call of a service, with what its transaction and its origin tell about it."""
+
+    request: Request
+    sender: str
+    transaction: int
+    """The number of its transaction in the log. A call outside of a transaction has a number of its own."""
+    committed_ns: int | None
+    """When others could first see its effect. None if it failed, never ran, or was rolled back."""
+    line: CodeLine | None = None
+    """The frame of its stack that tells the most about it."""
+
+    @property
+    def text(self) -> str:
+        """The statement or command, with its values."""
+        return self.request.text
+
+    @property
+    def at_ns(self) -> int:
+        """When the call ran. A held or blocked statement runs long after it was sent."""
+        return _ran_at_ns(self.request)
+
+    @cached_property
+    def verb(self) -> str:
+        """The first keyword of a statement that reads or writes rows. Empty for other calls."""
+        return sql_text.verb_of(self.text)
+
+    @property
+    def is_sql(self) -> bool:
+        """Whether this is an SQL statement."""
+        return bool(self.verb) or sql_text.is_control(self.text)
+
+    @cached_property
+    def tables(self) -> list[str]:
+        """What the call reads or writes. An HTTP call has no tables."""
+        if HTTP_REQUEST.match(self.text):
+            return []
+        if not self.verb:
+            return [*self.request.touches]
+        if written := sql_text.written_table(self.text):
+            return [written]
+        return [table_name(name) for name in self.request.touches if "[" not in name]  # `orders[id=1]` is a row
+
+    @property
+    def table(self) -> str:
+        """The main table, or "" if there is none."""
+        return self.tables[0] if self.tables else ""
+
+    @property
+    def is_write(self) -> bool:
+        """Whether the call tries to change something, even if it is rejected or finds no row."""
+        if self.is_sql:
+            return bool(sql_text.written_table(self.text))
+        return self.request.effect is RequestEffect.WRITE
+
+    @property
+    def is_read(self) -> bool:
+        """Whether the call has read a table."""
+        return bool(self.tables) and not self.is_write and not self.request.has_failed
+
+    @property
+    def reply(self) -> str:
+        """The reply, with a count of rows in the same words for all databases. SQLite has no replies."""
+        return _ROW_COUNT.sub(lambda tag: "1 row" if tag[1] == "1" else f"{tag[1]} rows", self.request.reply)
+
+    @property
+    def has_no_rows(self) -> bool:
+        """Whether the reply says that the statement has found or changed no row."""
+        return _NO_ROWS.match(self.reply) is not None
+
+    @property
+    def has_effect(self) -> bool:
+        """Whether this is a write that was committed and, as far as we know, has changed something."""
+        return self.is_write and self.committed_ns is not None and not self.has_no_rows
+
+    @cached_property
+    def assignments(self) -> dict[str, str]:
+        """The value that an UPDATE gives to each column."""
+        return sql_text.assignments(self.text)
+
+    @cached_property
+    def equalities(self) -> dict[str, str]:
+        """The value that the WHERE clause requires of each column."""
+        return sql_text.equalities(self.text) if self.verb else {}
+
+
+class Incident(NamedTuple):
+    """Something that happens to a peer, such as a crash or an unhandled error."""
+
+    at_ns: int
+    peer: str
+    text: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class TrialLog:
+    """What happened from the first request of a trial on."""
+
+    trial: ConsistencyTrial
+    found: Inconsistency | None
+    """None if only an error has failed the trial."""
+    requests: Mapping[str, Request] = field(default_factory=dict)
+    """The trial's HTTP requests, by their names as senders."""
+    calls: Sequence[Call] = ()
+    """In the order in which they ran."""
+    faulted_call: Call | None = None
+    """The call at which the trial's fault or hold happened."""
+    crashes: Sequence[Incident] = ()
+    errors: Sequence[Incident] = ()
+    """The unhandled errors of services."""
+
+    @property
+    def fault(self) -> TrialFault | None:
+        """The trial's fault or hold."""
+        return self.found.fault if self.found else self.trial.fault
+
+    @property
+    def request_names(self) -> Sequence[str]:
+        """The names that the check gives to the requests, such as `POST /orders/*/pay`."""
+        return self.found.requests if self.found else self.trial.names
+
+    @property
+    def differences(self) -> Sequence[RowDifference]:
+        """The rows in which the state differs from the closest serial run."""
+        return self.found.serial[0].rows if self.found and self.found.serial else []
+
+    @property
+    def differing_tables(self) -> list[str]:
+        """The tables of `differences`, named as in `Call.tables`."""
+        return list(dict.fromkeys(table_name(row.table) for row in self.differences))
+
+    @property
+    def differing_columns(self) -> list[str]:
+        """The columns in which a row differs from any serial run."""
+        rows = [row for result in self.found.serial for row in result.rows] if self.found else []
+        return list(dict.fromkeys(column for row in rows for column in changed_columns(row)))
+
+
+def table_name(name: str) -> str:
+    """Return the name of a table without its database and schema."""
+    return name.rpartition(".")[2].lower()
+
+
+def changed_columns(row: RowDifference) -> list[str]:
+    """Return the columns that differ in a row that both runs have. A JSON path counts as its column."""
+    if row.actual is None or row.expected is None:
+        return []
+    return list(dict.fromkeys(path.partition(".")[0] for path in row.actual))
+
+
+def read_trial(trace: Trace, requests: Sequence[Request]) -> TrialLog | None:
+    """Return the log of a run, given the requests on its network. Return None if no trial has begun in the run."""
+    trial = trial_of(trace.scenario)
+    beginnings = trace.of_kind(FAULTS_BEGAN)
+    if trial is None or not beginnings:
+        return None
+    began_ns = beginnings[0].at_ns
+    events = [event for event in trace.events if event.at_ns >= began_ns]
+    failures = [event for event in events if event.kind == PROGRAM_FAILED]
+    findings = [event.event[INCONSISTENCY] for event in failures if INCONSISTENCY in event.event]
+    found = msgspec.convert(findings[0], Inconsistency) if findings else None
+
+    during_trial = [request for request in requests if request.sent_at_ns >= began_ns]
+    sent = [request for request in during_trial if request.client == TEST_PEER]
+    if endings := trace.of_kind(FAULTS_ENDED):  # the test's later requests only read the state
+        sent = [request for request in sent if request.sent_at_ns < endings[0].at_ns]
+    named = named_requests(sent, trial, found)
+    of_services = [request for request in during_trial if request.client != TEST_PEER]
+    calls = calls_of([*of_services, *sqlite_requests(events)], named)
+    return TrialLog(
+        trial=trial,
+        found=found,
+        requests=named,
+        calls=calls,
+        faulted_call=_faulted_call(found.fault if found else trial.fault, events, calls),
+        crashes=_crashes(events),
+        errors=[
+            Incident(event.at_ns, str(event.host), failure_title(event.event))
+            for event in failures
+            if event.host != TEST_PEER
+        ],
+    )
+
+
+def _crashes(events: Sequence[Event]) -> list[Incident]:
+    crashes = []
+    for event in events:
+        if event.kind == "Mutation" and event.event["mutation"]["kind"] in (ProcessExit.kind, PeerKill.kind):
+            crashes.append(Incident(event.at_ns, event.event["mutation"]["peer"], "crashes"))
+    return crashes
+
+
+def _faulted_call(fault: TrialFault | None, events: Sequence[Event], calls: Sequence[Call]) -> Call | None:
+    if fault is None:
+        return None
+    visits = []
+    for event in events:
+        visit = interaction_of(event.event)
+        if visit is not None and visit.site == fault.site:
+            visits.append((event.at_ns, visit))
+    if len(visits) < fault.nth:
+        return None
+    at_ns, visit = visits[fault.nth - 1]
+    on_route = [call for call in calls if (call.request.client, call.request.server) == (visit.peer, visit.other_peer)]
+    earlier = [call for call in reversed(on_route) if call.request.sent_at_ns <= at_ns]
+    return max(earlier, key=lambda call: call.request.sent_at_ns, default=None)
+
+
+def sqlite_requests(events: Sequence[Event]) -> list[Request]:
+    """Return the statements of SQLite as requests. Their connections are negative, unlike those of TCP."""
+    crashes = {(crash.peer, crash.at_ns) for crash in _crashes(events)}
+    holds_ns = {}
+    for event in events:
+        if event.kind == "Mutation" and event.event["mutation"]["kind"] == Stall.kind:
+            stall = event.event["mutation"]
+            holds_ns[stall["peer"], event.at_ns] = stall["delay_ns"]
+
+    requests = []
+    for event in events:
+        visit = interaction_of(event.event)
+        if visit is None or visit.site.type != "statement":
+            continue
+        moment = (visit.peer, event.at_ns)
+        ran_ns = None if moment in crashes else event.at_ns + holds_ns.get(moment, 0)
+        request = Request(
+            client=visit.peer,
+            server=visit.peer,
+            sent_at_ns=event.at_ns,
+            text=visit.text,
+            effect=visit.effect,
+            arrived_at_ns=ran_ns,
+            replied_at_ns=ran_ns,
+            touches=visit.tables,
+            keeps_locks=visit.is_uncommitted or sql_text.BEGINS.match(visit.text) is not None,
+            connection=-visit.connection,
+        )
+        requests.append(request)
+    return requests
+
+
+def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) -> list[Call]:
+    """Convert the requests of services to calls, without those that drivers send by themselves."""
+    transactions = _transactions(sorted(requests, key=lambda request: request.sent_at_ns))
+    senders = senders_of(transactions, http_requests)
+    sent_by_frame = _operations_by_frame(requests)
+    calls = []
+    for number, (transaction, sender) in enumerate(zip(transactions, senders, strict=True)):
+        committed_ns = _committed_ns(transaction)
+        for request in transaction:
+            call = Call(
+                request=request,
+                sender=sender,
+                transaction=number,
+                committed_ns=None if request.is_error else committed_ns,
+                line=_best_frame(request, sent_by_frame),
+            )
+            calls.append(call)
+    return sorted(calls, key=lambda call: call.at_ns)
+
+
+def _ran_at_ns(request: Request) -> int:
+    if request.replied_at_ns is not None:
+        return request.replied_at_ns
+    return request.arrived_at_ns or request.sent_at_ns
+
+
+def _transactions(requests: Sequence[Request]) -> list[list[Request]]:
+    transactions: list[list[Request]] = []
+    latest: dict[Connection, list[Request]] = {}
+    for request in requests:
+        if request.effect is RequestEffect.ROUTINE and not sql_text.is_control(request.text):
+            continue
+        connection = connection_of(request)
+        if connection not in latest or not latest[connection][-1].keeps_locks:
+            latest[connection] = []
+            transactions.append(latest[connection])
+        latest[connection].append(request)
+    return transactions
+
+
+def _committed_ns(transaction: Transaction) -> int | None:
+    last = transaction[-1]
+    has_run = last.arrived_at_ns is not None or bool(last.reply)
+    # PostgreSQL answers ROLLBACK to the COMMIT of a failed transaction.
+    is_rolled_back = sql_text.ROLLS_BACK.match(last.text) or sql_text.ROLLS_BACK.match(last.reply)
+    if not has_run or last.is_error or is_rolled_back:
+        return None
+    if sql_text.COMMITS.match(last.text):
+        return last.arrived_at_ns or last.sent_at_ns
+    return None if last.keeps_locks else _ran_at_ns(last)
+
+
+def stack_of(request: Request) -> Sequence[CodeLine]:
+    """Return the application's frames that have sent a request. The innermost comes last."""
+    return request.origin.stack if request.origin else ()
+
+
+def _operations_by_frame(requests: Sequence[Request]) -> dict[CodeLine, set[tuple[str, ...]]]:
+    """Return the kinds of calls that each frame sends, such as `("UPDATE", "orders")`."""
+    operations = defaultdict(set)
+    for request in requests:
+        if request.touches:
+            for frame in stack_of(request):
+                operations[frame].add((request.text.partition(" ")[0], request.touches[0]))
+    return operations
+
+
+def _best_frame(request: Request, sent_by_frame: Mapping[CodeLine, set[tuple[str, ...]]]) -> CodeLine | None:
+    """Return the frame that contains the SQL, or else the innermost frame that does not just pass a call on."""
+    frames = list(_without_overrides(stack_of(request)))
+    verb = sql_text.verb_of(request.text)
+    for frame in frames:
+        if verb and f"{verb} " in frame.source:
+            return frame
+    for frame, caller in pairwise(frames):
+        # A helper, such as `query(sql)`, sends more kinds of calls than each line that uses it.
+        is_helper = sent_by_frame.get(frame, set()) > sent_by_frame.get(caller, set())
+        if not is_helper:
+            return frame
+    return frames[-1] if frames else None
+
+
+def _without_overrides(stack: Sequence[CodeLine]) -> Iterator[CodeLine]:
+    """Yield frames from the innermost on, except those like `super().save()`. The outermost always stays."""
+    for frame in reversed(stack):
+        if "super(" not in frame.source or frame is stack[0]:
+            yield frame
