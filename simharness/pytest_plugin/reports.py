@@ -6,10 +6,10 @@ failure is saved several times as it is confirmed and shrunk, so that Ctrl-C alw
 report. `Reports` tracks what each folder holds, so that no text refers to a missing file.
 """
 
-import json
 import shutil
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Final, NamedTuple
 
 from _pytest._code.code import ReprEntryNative, ReprExceptionInfo, ReprFileLocation, ReprTraceback
@@ -22,10 +22,10 @@ from simharness.search.coverage.fault_coverage import counted
 from simharness.search.failure_paths import VIEW, folder, folder_name
 from simharness.search.failure_text import describe
 from simharness.search.failures import Failure
+from simharness.search.findings.finding import Finding
 from simharness.search.replay_commands import replay_lines
 from simharness.search.session_options import Session
 from simharness.simulator.bundle.files import write_file
-from simharness.simulator.scenario.scenario import trial_of
 from simharness.support.errors import OutsideError, RefusedError
 from simharness.support.safe_repr import without_controls
 
@@ -61,10 +61,10 @@ def format_reports(reports: Sequence[Report], session: Session, *, is_full: bool
     Failures are grouped by signature, which says what failed but not which faults triggered it.
     Unless `is_full` is set, only the first report of each group is included.
     """
+    if any(_finding_of(report.failure, session) for report in reports):
+        return _format_findings(reports, session, is_full=is_full)
     if len(reports) == 1:
         return reports[0].text(session, is_full=is_full)
-    if any(trial_of(report.failure.scenario) for report in reports):
-        return _format_consistency_reports(reports, session, is_full=is_full)
 
     groups = _group_by_signature(reports)
     texts = []
@@ -100,22 +100,54 @@ def _describe_triggers(failures: Sequence[Failure], session: Session) -> list[st
     return lines
 
 
-def _format_consistency_reports(reports: Sequence[Report], session: Session, *, is_full: bool) -> str:
-    """Format the findings of `check_consistency()`, ending with an `accept=` argument to copy."""
+def _finding_of(failure: Failure, session: Session) -> Finding | None:
+    """Return the trials that a failure of a consistency check stands for."""
+    results = [result for result in session.results() if result.name == failure.property_name]
+    return results[-1].findings.get(failure.discovery.number) if results else None
+
+
+def _format_findings(reports: Sequence[Report], session: Session, *, is_full: bool) -> str:
+    """Format the findings of a consistency check. The last lines list them all, one line each."""
     texts = []
-    index = [f"{len(reports)} distinct failures"]
-    differences: list[str] = []
+    index = [f"{counted(len(reports), 'finding')}:"]
     for number, report in enumerate(reports, 1):
+        finding = _finding_of(report.failure, session)
         if is_full or number <= _MAX_TRIAL_REPORTS:
-            texts.append(f"failure {number} of {len(reports)}: {report.text(session, is_full=is_full)}")
-        failure = report.failure
-        index += [f"{number:>3}. {failure.signature}", f"       {folder(failure, session)}/"]
-        if failure.inconsistency:
-            differences += failure.inconsistency.differences
-    if differences:
-        quoted = [f"      {json.dumps(entry, ensure_ascii=False)}," for entry in dict.fromkeys(differences)]
-        index += ["add those that are harmless to check_consistency():", "  accept=[", *quoted, "  ]"]
-    return "\n\n".join((*texts, without_controls("\n".join(index))))
+            other_trials = _describe_other_trials(finding, is_full=is_full) if finding else []
+            texts.append("\n".join([report.text(session, is_full=is_full), *other_trials]))
+        summary = _summarise_finding(finding) if finding else report.failure.signature
+        index.append(cut(f"{number:>3}. {summary}", COLUMNS))
+    if len(texts) < len(reports):
+        index.append("All reports are linked from the page of the search, and `pytest -v` prints them.")
+    index.append("To keep a finding without failing the test, run `pytest --sim-accept`.")
+    shown_index = index if len(reports) > 1 else index[-1:]
+    return without_controls("\n\n".join((*texts, "\n".join(shown_index))))
+
+
+def _summarise_finding(finding: Finding) -> str:
+    """Return one line. The place to fix stays, even if the title is long."""
+    lines = list(finding.lines_to_fix)
+    place = f" at {Path(lines[0].file).name}:{lines[0].line}" if lines else ""
+    if len(lines) > 1:
+        place += f" and {len(lines) - 1} more"
+    ending = f"{place} ({counted(finding.trials, 'trial')})"
+    return cut(finding.cause.title, COLUMNS - len("100. ") - len(ending)) + ending
+
+
+def _describe_other_trials(finding: Finding, *, is_full: bool) -> list[str]:
+    """Say what the other trials of a finding add to its report, so that a second bug among them stays visible."""
+    if finding.trials == 1:
+        return []
+    lines = [f"same cause: {finding.extent}"]
+    other_lines = [line for line in finding.lines_to_fix if line != finding.cause.line_to_fix]
+    lines += [cut(f"  also at {line}: {line.source}", COLUMNS) for line in other_lines]
+    others = [difference for difference in finding.differences if difference not in finding.first.differences]
+    if is_full:
+        return lines + [f"  {difference}" for difference in others]
+    shown_subjects = [difference.subject for difference in finding.first.differences]
+    if subjects := dict.fromkeys(other.subject for other in others if other.subject not in shown_subjects):
+        lines.append(cut(f"  also wrong: {', '.join(subjects)}", 2 * COLUMNS))
+    return lines
 
 
 def as_longrepr(text: str, location: tuple[str, int | None, str]) -> ReprExceptionInfo:

@@ -85,7 +85,7 @@ class ResultWriter:
         if the search can find several: under `--sim-keep-going`, with a list of faults to try, or in
         `check_consistency()`. The remaining failures are mentioned in extra sections of `report`.
         """
-        failures = result.failures.values()
+        failures = result.ranked_failures()
         if error is not None and is_interrupt(error):
             # The test timed out, so we must not rerun scenarios to complete their reports.
             for failure in failures:

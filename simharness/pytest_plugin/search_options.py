@@ -46,6 +46,7 @@ def read_options(config: pytest.Config) -> Options:
     shrink_seconds = option("--sim-shrink-seconds")
     if shrink_seconds is None:
         shrink_seconds = session_state.SHRINK_SECONDS
+    accept = bool(option("--sim-accept"))  # the file should get all findings, not only the first
     stops_at_first_failure = config.getoption("maxfail", 0) == 1
     xdist_workers = getattr(config, "workerinput", {}).get("workercount", 1)
     return Options(
@@ -57,8 +58,9 @@ def read_options(config: pytest.Config) -> Options:
         jobs=option("--sim-jobs") or max(1, available_cores() // xdist_workers),
         twice=bool(option("--sim-check-determinism")),
         no_snapshots=bool(option("--sim-no-snapshots")) or are_snapshots_disabled(),
-        all_faults=bool(option("--sim-all-faults")),
-        keep_going=bool(option("--sim-keep-going")),
+        all_faults=bool(option("--sim-all-faults")) or accept,
+        keep_going=bool(option("--sim-keep-going")) or accept,
+        accept=accept,
         examples_after_failure=0 if stops_at_first_failure else _EXAMPLES_AFTER_FAILURE,
         fail_unreached=bool(option("--sim-fail-unreached")),
         overrides=overrides,

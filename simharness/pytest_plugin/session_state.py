@@ -51,6 +51,7 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--sim-examples": {"metavar": "N", "type": _parse_count, "help": "run N examples of each property"},
     "--sim-all-faults": {"action": "store_true", "help": "run a service test until every single fault has been tried"},
     "--sim-keep-going": {"action": "store_true", "help": "continue after a failure, and report each distinct one"},
+    "--sim-accept": {"action": "store_true", "help": "run all trials, and add each finding to the accepted findings"},
     "--sim-shrink-seconds": {
         "metavar": "N",
         "type": partial(_parse_count, minimum=0),

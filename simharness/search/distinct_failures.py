@@ -3,15 +3,20 @@
 A search can see many failing examples, for instance with `--sim-keep-going` or an `xfail` marker.
 Most repeat the same bug, so `Judge` reports only those that are distinct. It compares their
 signatures (what failed, without times or drawn values) and their sites (the requests or lines of
-code at which faults were injected).
+code at which faults were injected). The trials of a consistency check are grouped by cause instead.
 """
 
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from simharness.search.failure_text import failure_error
 from simharness.search.failures import Failure
+from simharness.search.findings.diagnosis import diagnose
+from simharness.search.findings.finding import Finding
 from simharness.search.session_options import Session
+from simharness.simulator.process_formats.consistency import Difference
 
 
 def is_expected(failure: Failure, session: Session) -> bool:
@@ -56,11 +61,11 @@ class DistinctFailures:
 
     def repeated_by(self, failure: Failure) -> Failure | None:
         """Return the earlier failure that `failure` duplicates, or None if it is distinct."""
-        if failure.inconsistency is not None:
-            return self._earlier_inconsistency(failure)
+        if failure.differences:
+            return self._earlier_finding(failure)
         for earlier in self.with_signature_of(failure):
             # One `assert` can fail with several messages, and a marker may expect only one of them.
-            if is_expected(earlier, self.session) != is_expected(failure, self.session):
+            if not self._are_equally_expected(earlier, failure):
                 continue
             # Only `--sim-keep-going` reports the same signature again for other sites.
             if not self.session.options.keep_going:
@@ -70,18 +75,37 @@ class DistinctFailures:
                 return earlier
         return None
 
-    def _earlier_inconsistency(self, failure: Failure) -> Failure | None:
-        """Deduplicate a finding of a consistency check, which is distinct only if a new table or column differs."""
-        assert failure.inconsistency is not None
-        reported_by = {}
+    def with_cause(self, failure: Failure) -> Failure:
+        """Diagnose a failed consistency trial, unless all its differences are known. Other failures stay as they are."""
+        if all(self._finding_with(difference) for difference in failure.differences):
+            return failure
+        return replace(failure, cause=diagnose(failure, self.session.kinds))
+
+    def count_trial(self, trial: Failure, number: int) -> None:
+        """Add a result of `with_cause` to the finding of a distinct failure. Other failures have no finding."""
+        if trial.differences:
+            self._findings.setdefault(number, Finding(trial)).add(trial)
+
+    @property
+    def _findings(self) -> dict[int, Finding]:
+        return self.session.stats(self.name).findings
+
+    def _finding_with(self, difference: Difference) -> int | None:
+        return next((number for number, found in self._findings.items() if difference in found.differences), None)
+
+    def _earlier_finding(self, failure: Failure) -> Failure | None:
+        if failure.cause is None:  # it has only known differences
+            number = self._finding_with(failure.differences[0])
+            return None if number is None else self.by_number[number]
         for earlier in self._found_before(failure):
-            if earlier.inconsistency is not None:
-                for difference in earlier.inconsistency.differences:
-                    reported_by[difference] = earlier
-        differences = failure.inconsistency.differences
-        if all(difference in reported_by for difference in differences):
-            return reported_by[differences[0]]
+            finding = self._findings.get(earlier.discovery.number)
+            # An `xfail` marker may expect only one of the trials with a cause.
+            if finding and finding.has_cause_of(failure) and self._are_equally_expected(earlier, failure):
+                return earlier
         return None
+
+    def _are_equally_expected(self, one: Failure, other: Failure) -> bool:
+        return is_expected(one, self.session) == is_expected(other, self.session)
 
     def _found_before(self, failure: Failure) -> list[Failure]:
         return [other for other in self.by_number.values() if other.discovery.number < failure.discovery.number]

@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from simharness.search.failures import Failure
+from simharness.search.findings.exact_differences import new_differences
 from simharness.search.program_report import failure_title, program_report
 from simharness.search.shrink.signature import failure_label
 from simharness.simulator.bundle.event_encoding import encode_line
@@ -34,7 +35,7 @@ from simharness.simulator.process_formats.service_test import TEST_PEER
 from simharness.simulator.run import in_bundle_order
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.mutations import kind_of
-from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.scenario import Scenario, trial_of
 from simharness.support.raised import Raised
 from simharness.support.units import NS_PER_MS
 
@@ -59,6 +60,8 @@ def failure_from_verdicts(
         label=failure_label(verdict, None if program_error is None else program_error.event),
         headline="",  # each case below has its own
     )
+    if (trial := trial_of(scenario)) is not None:
+        failure = replace(failure, differences=new_differences(trial, records))
 
     if verdict.kind == RULES_HOLD:  # it needs no evidence, because the report shows the steps
         return replace(failure, headline=f"{_step_message(verdict)} {when}")

@@ -22,6 +22,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from simharness.search import session_options
+from simharness.search.findings.accepted_file import AcceptedFindings
 from simharness.search.judge_run import run_example
 from simharness.search.known_failure_update import OutdatedError, choices_of, nearest, redrawn
 from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
@@ -40,6 +41,7 @@ from simharness.simulator.scenario_files.loader import loads
 def update_for_test(
     scenarios: st.SearchStrategy[Scenario],
     drawn: Mapping[str, st.SearchStrategy[str]],
+    accepted: AcceptedFindings | None,
     saved: Scenario,
     provenance: Provenance | None,
 ) -> Scenario:
@@ -48,6 +50,7 @@ def update_for_test(
     Args:
         scenarios: The current test's scenarios, without faults.
         drawn: For each drawn argument, a strategy for its value as Python source.
+        accepted: The findings that are accepted now.
         saved: The scenario that failed.
         provenance: Holds the Hypothesis choices that produced `saved`, if they were stored.
 
@@ -59,13 +62,14 @@ def update_for_test(
     if saved.test is None or current.test is None:
         raise OutdatedError("it is not a service test's file")
 
+    trial = saved.test.consistency
     arguments = current.test.arguments | _still_drawable(saved.test.arguments, drawn, choices)
     test = replace(
         current.test,
         seed=saved.test.seed,
         latency_ns=saved.test.latency_ns,
         arguments=arguments,
-        consistency=saved.test.consistency,
+        consistency=accepted.applied_to(trial) if trial and accepted else trial,
     )
 
     scenario = _retarget_faults(saved, saved.test, test)

@@ -265,7 +265,7 @@ def test_faults_move_to_the_first_visits_with_their_ends() -> None:
 
 def test_a_rejected_trial_finishes_the_list_but_is_not_tried() -> None:
     planner = ServicePlanner(0, has_arguments=True)
-    trial = ListedTrial(ConsistencyTrial(requests=(1, 2)), "pair", "overlap")
+    trial = ListedTrial(ConsistencyTrial(requests=(1, 2)), "overlap")
     planner.tell(Findings(consistency=CheckFindings(trials=[trial])))
     planner.tell(Findings(is_rejected=True))
     trial_list = planner.fault_list.consistency

@@ -3,7 +3,7 @@
 A consistency check first records the requests of a test, in a run called the *baseline*. Each
 *trial* then overlaps two of those requests, or hits one with a fault, and compares the resulting
 database state with serial runs. A *mask* excludes a value from that comparison. The user can also
-`ignore` parts of the state, and `accept` known anomalies.
+`ignore` parts of the state, and accept known findings.
 
 Each run returns `CheckFindings`, which the planner adds to the `TrialList`.
 """
@@ -13,7 +13,8 @@ from typing import Final
 
 import msgspec
 
-from simharness.simulator.process_formats.consistency import ConsistencyTrial
+from simharness.search.findings.accepted_file import AcceptedFindings
+from simharness.simulator.process_formats.consistency import ConsistencyTrial, Difference
 
 _MAX_NAMES: Final = 6
 LIMITS_OF_EVERY_CHECK: Final = (
@@ -27,12 +28,15 @@ class ListedTrial(msgspec.Struct, frozen=True):
     """One entry of the list."""
 
     trial: ConsistencyTrial
-    title: str
-    """Names the trial's requests. All trials of the same requests share a title."""
     description: str
     """What distinguishes this trial from the others with its title."""
     is_second_pass: bool = False
     """Whether it holds a request inside a transaction. Such trials run last."""
+
+    @property
+    def title(self) -> str:
+        """Names the trial's requests. All trials of the same requests share a title."""
+        return self.trial.title
 
 
 class CheckFindings(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -44,9 +48,8 @@ class CheckFindings(msgspec.Struct, kw_only=True, omit_defaults=True):
     ignored: list[str] = []
     matched: list[str] = []
     """The entries of `ignored` that match what a request changes."""
-    accept: list[str] = []
-    accepted: list[str] = []
-    """The entries of `accept` that have occurred."""
+    accepted: list[Difference] = []
+    """The accepted differences that have occurred."""
     gaps: list[str] = []
     """The parts of this test that no trial covers."""
     services: list[str] = []
@@ -75,9 +78,11 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
     ignored: list[str]
     unmatched: list[str]
     """The entries of `ignore` that match nothing that a request changes by itself."""
+    accepted_file: str
     accepted: list[str]
-    unused: list[str]
-    """The entries of `accept` that have not occurred."""
+    """The entries of that file that have occurred."""
+    stale: list[str]
+    """The entries that have not occurred, although all trials have run, or whose test is gone."""
 
     def lines(self, option: str) -> list[str]:
         """Return the summary. `option` is the command-line option to suggest for running more trials."""
@@ -104,8 +109,8 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
             "Masked": ", ".join(f"{table} ({', '.join(paths)})" for table, paths in self.masks.items()),
             "Ignored": ", ".join(self.ignored),
             "Ignored, but changed by no single request": ", ".join(self.unmatched),
-            "Accepted": "; ".join(self.accepted),
-            f"Accepted, but {'no longer found. Remove' if is_done else 'not found so far'}": "; ".join(self.unused),
+            "Accepted": f"{len(self.accepted)} of the entries in {self.accepted_file}" if self.accepted else "",
+            f"No longer found, so remove from {self.accepted_file}": "; ".join(self.stale),
         }
         details = [f"{title}: {text}." for title, text in sections.items() if text]
         return [headline, *details]
@@ -128,6 +133,7 @@ class TrialList:
     """Maps the index of each trial that has run to the number of its example."""
     rejected: set[int] = field(default_factory=set)
     """The indexes of the trials that the test rejected. They are not repeated, and do not count as tried."""
+    accepted: AcceptedFindings | None = None
 
     @property
     def is_done(self) -> bool:
@@ -152,8 +158,7 @@ class TrialList:
         """Count the trials."""
         tried = {self.trials[index].title: self.trials[index].trial for index in self.examples}
         pending = dict.fromkeys(entry.title for entry in self._untried())
-        accept = sorted({entry for findings in self.findings for entry in findings.accept})
-        accepted = sorted({entry for findings in self.findings for entry in findings.accepted})
+        occurred = list(dict.fromkeys(entry for findings in self.findings for entry in findings.accepted))
         masks = sorted({mask for findings in self.findings for mask in findings.masks})
         matched = {name for findings in self.findings for name in findings.matched}
         return ConsistencyCoverage(
@@ -166,6 +171,15 @@ class TrialList:
             masks={table: [path for other, path in masks if other == table] for table, _ in masks},
             ignored=sorted(matched),
             unmatched=sorted({name for findings in self.findings for name in findings.ignored} - matched),
-            accepted=accepted,
-            unused=[entry for entry in accept if entry not in accepted],
+            accepted_file=self.accepted.display_path if self.accepted else "",
+            accepted=sorted(map(str, occurred)),
+            stale=self._stale_entries(occurred),
         )
+
+    def _stale_entries(self, occurred: list[Difference]) -> list[str]:
+        if self.accepted is None:
+            return []
+        stale = [f"all entries of {test}" for test in self.accepted.missing_tests]
+        if not self._untried():  # any trial may list further trials
+            stale += [str(difference) for difference in self.accepted.differences if difference not in occurred]
+        return stale

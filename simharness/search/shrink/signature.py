@@ -114,7 +114,7 @@ def failure_label(verdict: Verdict, program_failure: Mapping[str, Any] | None = 
         program_failure: The event `ProgramFailed` that has caused it, if any.
     """
     if program_failure is not None:
-        return _program_failure_label(program_failure)
+        return program_failure_label(program_failure)
     if verdict.kind == RULES_HOLD and (raised := _STEP_ERROR.match(str(verdict.note))):
         function_and_exception, source_line = raised.groups(default="")
         return function_and_exception + source_line
@@ -124,7 +124,7 @@ def failure_label(verdict: Verdict, program_failure: Mapping[str, Any] | None = 
     return f"{verdict.kind} of {event_kind}" if event_kind else verdict.kind
 
 
-def _program_failure_label(event: Mapping[str, Any]) -> str:
+def program_failure_label(event: Mapping[str, Any]) -> str:
     """Return the signature in a `ProgramFailed` event, with source code in place of the line number."""
     signature = str(event.get("signature"))
     location = _FILE_AND_LINE.search(signature)

@@ -8,6 +8,8 @@ from typing import Any, Final
 import msgspec
 
 from simharness.processes.shared.table_changes import State
+from simharness.search.findings.exact_differences import can_be_accepted
+from simharness.search.shrink.signature import program_failure_label
 from simharness.services.consistency.observation import Observation, StateRead, UnhandledError, visits_in
 from simharness.services.consistency.oracle import Oracle
 from simharness.services.consistency.request_recorder import RequestRecorder
@@ -25,7 +27,7 @@ from simharness.services.shared.world_requests import (
 )
 from simharness.simulator.engine.records import EventRecord, Record
 from simharness.simulator.hosts.host import Send
-from simharness.simulator.process_formats.consistency import INCONSISTENCY, Inconsistency
+from simharness.simulator.process_formats.consistency import ACCEPTED_ERROR, INCONSISTENCY, Inconsistency
 from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, Excuse
 from simharness.simulator.process_formats.service_test import (
     FAULTS_BEGAN,
@@ -111,7 +113,7 @@ class TrialConductor:
 
     def _judge_last_read(self, oracle: Oracle) -> StateReply:
         seen = self._seen
-        inconsistency, accepted = oracle.judge(seen.last, has_new_error=self._has_new_error)
+        inconsistency, accepted = oracle.judge(seen.last, has_error=self._has_new_error)
         if inconsistency is not None:
             self._allowed_in_a_row = 0
             can_heal = bool(inconsistency.serial)  # background work may still repair the state, but not an answer
@@ -150,13 +152,25 @@ class TrialConductor:
             return self._review_service_error(event)
         if self._inconsistency is not None:
             return {**event, INCONSISTENCY: msgspec.to_builtins(self._inconsistency)}
+        if self._seen.reads and self._is_accepted(event):  # as when a service never recovers
+            return {"kind": TEST_RETURNED, ACCEPTED_ERROR: program_failure_label(event)}
         return event
+
+    def _is_accepted(self, error: Mapping[str, Any]) -> bool:
+        return (
+            self.oracle is not None
+            and can_be_accepted(error)
+            and program_failure_label(error) in self.oracle.accepted_errors
+        )
 
     def _review_service_error(self, event: Mapping[str, Any]) -> Mapping[str, Any]:
         error = UnhandledError(event["signature"], tuple(_FRAME.findall(event.get("traceback", ""))))
         self._seen.errors.append(error)
         if self.oracle and error in self.oracle.errors:
             return {**event, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.ALSO_SERIAL.value}
+        if self._is_accepted(event):
+            label = program_failure_label(event)
+            return {**event, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.ACCEPTED.value, ACCEPTED_ERROR: label}
         return event
 
     def _why_untested(self) -> str:

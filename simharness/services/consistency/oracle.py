@@ -34,7 +34,7 @@ class Verdict(NamedTuple):
 
     inconsistency: Inconsistency | None
     accepted: list[str]
-    """The entries of `accept` that were needed."""
+    """The entries of `Oracle.accepted` that were needed."""
 
 
 @dataclass(kw_only=True)
@@ -46,7 +46,9 @@ class Oracle:
     """The trial's requests, in the order in which it sends them."""
     fault: TrialFault | None = None
     ignore: Sequence[str] = ()
-    accept: Sequence[str] = ()
+    accepted: Sequence[str] = ()
+    """The subjects of the differences that do not fail the trial."""
+    accepted_errors: Sequence[str] = ()
     response_tables: Mapping[int, str] = field(default_factory=dict)
     """For each request whose response is compared, by its index: the name of the table that holds the response."""
     allowed: list[Allowed] = field(default_factory=list)
@@ -66,31 +68,30 @@ class Oracle:
         responses = {table: TableChanges(added=rows) for table, rows in rows_by_table.items()}
         return read.state | without_ignored(responses, self.ignore)
 
-    def judge(self, read: StateRead, *, has_new_error: bool = False) -> Verdict:
+    def judge(self, read: StateRead, *, has_error: bool = False) -> Verdict:
         """Compare one read of a trial with the serial runs.
 
-        With `has_new_error`, an unhandled error has already failed the trial, and also explains a server error.
+        With `has_error`, a service has had an unhandled error, which is judged by itself and explains a server error.
         """
         results = self._compare_states(read)
-        subjects = _subjects(results[0])
-        answers = self.answers and self.answers.difference(read.answers, checks_errors=not has_new_error)
-        # A wrong state says more than a count of successes, and usually has the same cause.
-        if answers and not self._new(subjects):
-            subjects.append(answers.subject)
-
-        accepted = [self._entry(subject) for subject in subjects if self._entry(subject) in self.accept]
-        new_subjects = self._new(subjects)
-        if not new_subjects:
+        state_subjects = _subjects(results[0])
+        answers = self.answers and self.answers.difference(read.answers, checks_errors=not has_error)
+        answer_subjects = [answers.subject] if answers else []
+        accepted = [subject for subject in state_subjects + answer_subjects if subject in self.accepted]
+        wrong_state = self._new(state_subjects)
+        wrong_answers = self._new(answer_subjects)
+        if not (wrong_state or wrong_answers):
             return Verdict(None, accepted)
-        is_state_wrong = bool(self._new(_subjects(results[0])))
         inconsistency = Inconsistency(
             requests=self.names,
             statuses=read.statuses,
             fault=self.fault,
-            serial=self._for_report(results) if is_state_wrong else [],
-            answers=answers if answers and self._new([answers.subject]) else None,
-            differences=[self._entry(subject) for subject in new_subjects],
-            signature=self._entry(", ".join(new_subjects)),
+            serial=self._for_report(results) if wrong_state else [],
+            answers=answers if wrong_answers else None,
+            differences=wrong_state + wrong_answers,
+            accepted=accepted,
+            # A wrong state says more than the answers, and usually has the same cause.
+            signature=f"{self.title}: {', '.join(wrong_state or wrong_answers)}",
         )
         return Verdict(inconsistency, accepted)
 
@@ -123,12 +124,9 @@ class Oracle:
             by_order.setdefault(tuple(result.order), SerialResult(order=result.order, rows=rows[:_MAX_ROWS]))
         return list(by_order.values())
 
-    def _entry(self, subject: str) -> str:
-        return f"{self.title}: {subject}"
-
     def _new(self, subjects: Sequence[str]) -> list[str]:
         """Return the subjects that are not accepted."""
-        return [subject for subject in subjects if self._entry(subject) not in self.accept]
+        return [subject for subject in subjects if subject not in self.accepted]
 
 
 def _subjects(result: SerialResult) -> list[str]:

@@ -29,11 +29,12 @@ from simharness.support.errors import ArgumentError
 def oracle_of(runs: SerialRuns, trial: ConsistencyTrial) -> Oracle:
     """Return the states, answers and errors that are possible without concurrency and faults."""
     oracle = Oracle(
-        title=runs.title(trial.requests),
+        title=runs.trial(Order.of_trial(trial)).title,
         names=[runs.names[position] for position in trial.requests],
         fault=trial.fault,
         ignore=runs.options.ignore,
-        accept=runs.options.accept,
+        accepted=trial.accepted_differences,
+        accepted_errors=trial.accepted_errors,
     )
     for position in trial.requests:
         oracle.masks.update(masks_of(runs, position))

@@ -24,6 +24,7 @@ from simharness.services.consistency.serial_run_cache import RunName, SerialRunK
 from simharness.services.shared.commands import COMMAND_PORT, command_name
 from simharness.services.shared.consistency_script import CHECK, CheckOptions, HttpRequest, Pacing, Script
 from simharness.simulator.engine.records import Record
+from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
 from simharness.simulator.process_formats.service_test import replica_ids
 from simharness.simulator.scenario.mutations import Triggered
 from simharness.simulator.scenario.scenario import Scenario
@@ -102,15 +103,10 @@ class SerialRuns:
             names[position] = name if counts[name] == 1 else f"{name} #{counts[name]}"
         return names
 
-    def title(self, positions: Sequence[int]) -> str:
-        """Return the name of all trials with these requests."""
-        first = self.names[min(positions)]
-        last = self.names[max(positions)]
-        if len(positions) == 1:
-            return f"{first} under a fault"
-        if first == last:
-            return f"{first} twice"
-        return f"{first} with {last}"
+    def trial(self, order: Order, fault: TrialFault | None = None) -> ConsistencyTrial:
+        """Return the trial of some requests, with their current names."""
+        names = tuple([self.names[position] for position in order.requests])
+        return ConsistencyTrial(requests=order.requests, names=names, fault=fault, has_prelude=bool(order.prelude))
 
     def _whole_run(self, variation: Variation) -> Observation:
         return self.observe(None, lambda: Prepared(TrialConductor()), variation)

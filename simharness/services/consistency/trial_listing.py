@@ -34,7 +34,6 @@ def first_trials(runs: SerialRuns) -> CheckFindings:
     options = runs.options
     findings = CheckFindings(
         ignored=options.ignore,
-        accept=options.accept,
         gaps=list(gaps_of_test(runs)),
         services=list(dict.fromkeys(runs.service_by_peer.values())),
     )
@@ -68,11 +67,9 @@ def after_trial(runs: SerialRuns, trial: ConsistencyTrial, visits: Sequence[Visi
 def _listed(
     runs: SerialRuns, order: Order, description: str, fault: TrialFault | None = None, *, is_second_pass: bool = False
 ) -> ListedTrial:
-    names = tuple([runs.names[position] for position in order.requests])
-    trial = ConsistencyTrial(requests=order.requests, names=names, fault=fault, has_prelude=bool(order.prelude))
     if order.prelude:
         description += ", after the requests between them"
-    return ListedTrial(trial, runs.title(order.requests), description, is_second_pass)
+    return ListedTrial(runs.trial(order, fault), description, is_second_pass)
 
 
 def _any_writes(runs: SerialRuns, positions: Sequence[int]) -> bool:
@@ -139,7 +136,7 @@ def _add_pair(findings: CheckFindings, runs: SerialRuns, order: Order) -> None:
     if not order.prelude:
         findings.trials.append(_listed(runs, Order.of(earlier, later, has_prelude=True), "at the same time"))
     elif not _succeeds_in_some_order(runs, order) and is_success(runs.alone(later).first.statuses[0]):
-        findings.gaps.append(f"{runs.title(order.requests)}, which needs a request between them that needs the first")
+        findings.gaps.append(f"{runs.trial(order).title}, which needs a request between them that needs the first")
 
 
 def _acts_as_in_test(runs: SerialRuns, order: Order) -> bool:

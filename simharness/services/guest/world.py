@@ -404,7 +404,6 @@ class World:
         *,
         observe: Callable[[], object] | None = None,
         ignore: Sequence[str] = (),
-        accept: Sequence[str] = (),
         allow_no_effect: Sequence[str] = (),
         settle_seconds: int = 30,
         races: bool = True,
@@ -414,12 +413,11 @@ class World:
 
         The search replays them, two at a time or under a fault. The PostgreSQL, MariaDB and SQLite tables, and the
         answers, must then be possible in some serial order of the same requests. Bugs that also occur in serial
-        order are not found.
+        order are not found. `pytest --sim-accept` writes the current findings to a file, so that only new ones fail.
 
         Args:
             observe: A function that returns extra state as plain data, such as a payment stub's charges. It may be async.
             ignore: Tables and columns to exclude from the comparison, such as `audit_*` or `users.last_seen`.
-            accept: Harmless differences. Each report prints the entries to add.
             allow_no_effect: Requests that need not change the state, such as `POST /search`. Any other request that
                 never does, apart from GET, HEAD and OPTIONS, makes the check Inconclusive.
             settle_seconds: How long background work may take after a request.
@@ -441,7 +439,6 @@ class World:
             observe,
             settle_seconds,
             ignore=ignore,
-            accept=accept,
             allow_no_effect=allow_no_effect,
             races=races,
             faults=faults,

@@ -44,7 +44,6 @@ class CheckOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The arguments of `world.check_consistency` that the engine needs."""
 
     ignore: list[str]
-    accept: list[str]
     allow_no_effect: list[str]
     settle_ms: int
     races: bool

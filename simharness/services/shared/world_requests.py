@@ -147,7 +147,7 @@ class StateReply(msgspec.Struct, frozen=True, kw_only=True):
     is_final: bool
     """Whether the test peer can stop waiting and reporting."""
     accepted: list[str] = []
-    """The entries of the user's `accept` list that excused a difference."""
+    """The subjects of the accepted differences that have occurred."""
     inconsistency: Inconsistency | None = None
     stuck_request: str | None = None
     """The name of a request that failed in every retry, although the state is right."""

@@ -16,9 +16,11 @@ from simharness.simulator.process_formats.interactions import Site
 
 CHECK_BEGAN: Final = "ConsistencyCheckBegan"
 STATE_COMPARED: Final = "StateCompared"
-"""The event of a trial that ended in an allowed state. `accepted` lists the differences that it tolerated."""
+"""The event of a trial that ended in an allowed state. `accepted` lists the accepted differences that it has."""
 INCONSISTENCY: Final = "inconsistency"
 """The field of `ProgramFailed` that holds an `Inconsistency`."""
+ACCEPTED_ERROR: Final = "accepted_error"
+"""The field of an event that stands in for an accepted error. It holds the error's `Difference.subject`."""
 TIMEOUT_FACTOR: Final = 10
 """A trial waits for workers several times, so it gets a multiple of the test's timeout."""
 NO_ANSWER: Final = 0
@@ -67,11 +69,42 @@ class ConsistencyTrial(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
     fault: TrialFault | None = None
     has_prelude: bool = False
     """Whether the requests between the two are sent first, because the later one depends on them."""
+    accepted_differences: tuple[str, ...] = ()
+    """The `Difference.subject` of each difference that does not fail the trial."""
+    accepted_errors: tuple[str, ...] = ()
+    """The same for errors."""
+
+    @property
+    def title(self) -> str:
+        """The name of all trials with these requests, whichever goes first."""
+        names = self.names or [f"request {position}" for position in self.requests]
+        in_test_order = [name for _, name in sorted(zip(self.requests, names, strict=True))]
+        first = in_test_order[0]
+        last = in_test_order[-1]
+        if not self.is_race:
+            return f"{first} under a fault"
+        if first == last:
+            return f"{first} twice"
+        return f"{first} with {last}"
 
     @property
     def is_race(self) -> bool:
         """Whether two requests overlap."""
         return len(self.requests) > 1
+
+
+class Difference(msgspec.Struct, frozen=True):
+    """One exact way in which trials fail, without its values. This is what a user can accept."""
+
+    requests: str
+    """The `title` of the trials."""
+    subject: str
+    """What differs, such as `orders.total` or `too many successes`. For an error, its class and its source line."""
+    is_error: bool = False
+
+    def __str__(self) -> str:
+        """Return a line such as `POST /pay twice: orders.total`."""
+        return f"{self.requests}: {self.subject}"
 
 
 class RowDifference(msgspec.Struct, frozen=True, kw_only=True):
@@ -130,7 +163,9 @@ class Inconsistency(msgspec.Struct, frozen=True, kw_only=True):
     """The comparisons with the serial runs, closest match first. Empty if the state is allowed."""
     answers: AnswerDifference | None = None
     differences: list[str]
-    """What the user would have to list in the check's `accept` argument to allow the closest match."""
+    """The subjects that a user would have to accept, to allow the closest match and the answers."""
+    accepted: list[str] = []
+    """The further subjects that the trial accepts."""
     signature: str
     """Identifies the finding, so that duplicates can be recognised."""
 

@@ -195,6 +195,7 @@ class Excuse(StrEnum):
     LOGGED = "caught and logged"
     RETRIED = "retried by the test"
     ALSO_SERIAL = "also raised when the requests run one after the other"
+    ACCEPTED = "an accepted finding"
     CUT_OFF = "a trial has cut the test function off"
     AS_ON_LINUX = "write refused as on Linux"
     SHUTDOWN_UNTESTED = "its shutdown is not tested; start it with `exec`, or pass the signal on and wait"

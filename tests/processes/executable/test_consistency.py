@@ -87,7 +87,9 @@ def test_each_finding_is_reported_once(bank: Path, test: str, signatures: list[s
         at_night("test_sqlite[nothing]", "Inconclusive", "succeeded and changed the state"),
         at_night("test_sqlite[random_rows]", "Unfinished", "Add `ignore=['entries']`"),
         at_night(
-            "test_accepts_too_much", "Pass", "no longer found. Remove: POST /lost_update twice: accounts.version."
+            "test_accepts_too_much",
+            "Pass",
+            "remove from cases.accepted.toml: POST /lost_update twice: accounts.version.",
         ),
     ],
 )
@@ -124,6 +126,18 @@ def test_plausible_tables_hide_no_bug(bank: Path, test: str, signature: str) -> 
 def test_each_request_must_do_something(bank: Path, test: str, verdict: str, message: str) -> None:
     record, text = search(bank, test, module="club_cases.py")
     assert (record["verdict"], message in text) == (verdict, True), text
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("handler", ["unhandled_after_a_write", "waits_for_stale_lock"])
+def test_accepted_findings_no_longer_fail(bank: Path, handler: str) -> None:
+    record, text = search(bank, f"test_sqlite[{handler}]", "--sim-accept")
+    assert (record["verdict"], "to cases.accepted.toml. Review them" in text) == ("Fail", True), text
+    # The known failures of the first session must not outlive their acceptance.
+    done = run(bank, "pytest", f"cases.py::test_sqlite[{handler}]", "--sim-jobs=1", "--hypothesis-seed=0")
+    assert (done.returncode, "Accepted: " in done.stdout, "No longer found" in done.stdout) == (0, True, False), (
+        done.stdout
+    )
 
 
 @pytest.mark.nightly

@@ -83,9 +83,7 @@ def options_of(system: ServiceSystem, observe: object, settle_seconds: int, **gi
     try:
         return msgspec.convert(given | derived, CheckOptions)
     except msgspec.ValidationError:
-        refuse(
-            "`ignore`, `accept` and `allow_no_effect` must be lists of strings, and `races` and `faults` True or False"
-        )
+        refuse("`ignore` and `allow_no_effect` must be lists of strings, and `races` and `faults` True or False")
 
 
 class ConsistencyBlock:

@@ -56,15 +56,14 @@ def test_postgres(world, handler):
 
 @sim.test(ON_SQLITE)
 def test_accepts_one_of_two(world):
-    with world.check_consistency(accept=["POST /lost_update twice: accounts.balance"], faults=False):
+    with world.check_consistency(faults=False):
         post("lost_update")
         post("row_lock")
 
 
 @sim.test(ON_SQLITE)
 def test_accepts_too_much(world):
-    accept = ["POST /lost_update twice: accounts.balance", "POST /lost_update twice: accounts.version"]
-    with world.check_consistency(accept=accept):
+    with world.check_consistency():
         post("lost_update")
 
 

@@ -40,7 +40,7 @@ def test_read_skew(world):
 
 @sim.test(CLUB)
 def test_accepts_one_path(world):
-    with world.check_consistency(settle_seconds=1, faults=False, accept=["POST /view twice: members.data.views"]):
+    with world.check_consistency(settle_seconds=1, faults=False):
         send("POST /view")
 
 
