@@ -22,7 +22,6 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from simharness.search import session_options
-from simharness.search.findings.accepted_file import AcceptedFindings
 from simharness.search.judge_run import run_example
 from simharness.search.known_failure_update import OutdatedError, choices_of, nearest, redrawn
 from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
@@ -30,6 +29,7 @@ from simharness.search.service_rules.fault_blocks import forbidden_faults
 from simharness.search.service_rules.long_faults import timeout_ns
 from simharness.search.shrink import passes
 from simharness.search.shrink.origin import Choices, Provenance
+from simharness.services.consistency.accepted_file import AcceptedFindings
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.process_formats.service_test import ServiceTestDecl
 from simharness.simulator.scenario.mutations import RECORDER, ProcessSignal, Triggered

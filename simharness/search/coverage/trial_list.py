@@ -13,7 +13,6 @@ from typing import Final
 
 import msgspec
 
-from simharness.search.findings.accepted_file import AcceptedFindings
 from simharness.simulator.process_formats.consistency import ConsistencyTrial, Difference
 
 _MAX_NAMES: Final = 6
@@ -133,7 +132,12 @@ class TrialList:
     """Maps the index of each trial that has run to the number of its example."""
     rejected: set[int] = field(default_factory=set)
     """The indexes of the trials that the test rejected. They are not repeated, and do not count as tried."""
-    accepted: AcceptedFindings | None = None
+    accepted_file: str = ""
+    """The path of the test's accepted findings."""
+    accepted: tuple[Difference, ...] = ()
+    """The test's entries in that file."""
+    missing_tests: tuple[str, ...] = ()
+    """The tests that have entries in that file, but no longer exist."""
 
     @property
     def is_done(self) -> bool:
@@ -171,15 +175,13 @@ class TrialList:
             masks={table: [path for other, path in masks if other == table] for table, _ in masks},
             ignored=sorted(matched),
             unmatched=sorted({name for findings in self.findings for name in findings.ignored} - matched),
-            accepted_file=self.accepted.display_path if self.accepted else "",
+            accepted_file=self.accepted_file,
             accepted=sorted(map(str, occurred)),
             stale=self._stale_entries(occurred),
         )
 
     def _stale_entries(self, occurred: list[Difference]) -> list[str]:
-        if self.accepted is None:
-            return []
-        stale = [f"all entries of {test}" for test in self.accepted.missing_tests]
+        stale = [f"all entries of {test}" for test in self.missing_tests]
         if not self._untried():  # any trial may list further trials
-            stale += [str(difference) for difference in self.accepted.differences if difference not in occurred]
+            stale += [str(difference) for difference in self.accepted if difference not in occurred]
         return stale

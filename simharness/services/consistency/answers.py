@@ -11,6 +11,7 @@ The body of a request that only reads is compared as a table of the state; see `
 
 import hashlib
 from collections.abc import Callable, Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Final, NamedTuple
 from urllib.parse import unquote
@@ -22,6 +23,7 @@ from simharness.simulator.process_formats.consistency import NO_ANSWER, AnswerDi
 
 _MAX_BODY_BYTES: Final = 200_000
 """A longer body is compared by its hash."""
+_MAX_SHOWN_CHARS: Final = 200
 
 Answers = Sequence[HttpAnswer]
 """The answer to each request of a race, in the order in which the race sends them."""
@@ -64,6 +66,8 @@ class SerialAnswers(NamedTuple):
     """The same if the second request waits for the background work of the first."""
     is_repeated_delete: bool = False
     """Whether the pair is one DELETE, sent twice. That method is idempotent, so both may succeed (RFC 9110 section 9.2.2)."""
+    is_follower_refused: bool = False
+    """Whether in both orders only the first request changes the state. The body may then be what tells them apart."""
 
     def difference(self, actual: Answers, *, checks_errors: bool = True) -> AnswerDifference | None:
         """Return how the answers of a race are impossible in a serial order, or None if they are possible."""
@@ -72,9 +76,10 @@ class SerialAnswers(NamedTuple):
             subject = "too many successes"
         if not subject:
             return None
-        texts = [
-            [answer_text(answer) for answer in answers] for answers in (actual, self.first_leads, self.second_leads)
-        ]
+        rows = (actual, self.first_leads, self.second_leads)
+        texts = [[answer_text(answer) for answer in answers] for answers in rows]
+        if texts[0] in texts[1:]:  # only the bodies differ
+            texts = [[_text_with_body(answer)[:_MAX_SHOWN_CHARS] for answer in answers] for answers in rows]
         return AnswerDifference(subject=subject, actual=texts[0], serial=texts[1:])
 
     @property
@@ -92,19 +97,25 @@ class SerialAnswers(NamedTuple):
     def _has_too_many_successes(self, actual: Answers) -> bool:
         if self.is_repeated_delete:
             return False
-        counters: tuple[Callable[[Answers], int], ...] = (_count_successes, self._count_wins)
+        counters = [_count_successes, partial(self._count_wins, answer_text)]
+        if self.is_follower_refused:
+            counters.append(partial(self._count_wins, _text_with_body))
         return any(count(actual) > max(map(count, self._orders)) for count in counters)
 
-    def _count_wins(self, answers: Answers) -> int:
+    def _count_wins(self, text_of: Callable[[HttpAnswer], str], answers: Answers) -> int:
         """Count the requests that succeed with the answer that they get when they go first.
 
-        A status below 400 is not enough for a form, which reports a refusal with 200 or another redirect.
+        A status below 400 is not enough. A form reports a refusal with 200 or another redirect, and some APIs only in the body.
         """
         when_first = (self.first_leads[0], self.second_leads[1])
         return sum(
-            is_success(answer.status) and answer_text(answer) == answer_text(winning)
+            is_success(answer.status) and text_of(answer) == text_of(winning)
             for answer, winning in zip(answers, when_first, strict=True)
         )
+
+
+def _text_with_body(answer: HttpAnswer) -> str:
+    return f"{answer_text(answer)} {answer.body.decode('utf-8', 'backslashreplace').strip()}"
 
 
 def _count_successes(answers: Answers) -> int:

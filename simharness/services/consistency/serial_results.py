@@ -72,11 +72,13 @@ def _add_serial_orders(oracle: Oracle, runs: SerialRuns, order: Order) -> None:
 def _serial_answers(runs: SerialRuns, order: Order) -> SerialAnswers:
     first, second = [runs.requests[position] for position in order.requests]
     has_same_target = http.target_of(first.data) == http.target_of(second.data)
+    both_orders = [runs.serial(order), runs.serial(order.reversed())]
     return SerialAnswers(
         first_leads=runs.serial(order).last.answers,
         second_leads=runs.serial(order.reversed()).last.answers[::-1],
         settled=[_settled_run(runs, order).last.answers, _settled_run(runs, order.reversed()).last.answers[::-1]],
         is_repeated_delete=first.method == second.method == "DELETE" and has_same_target,
+        is_follower_refused=all(run.first.state and run.last.state == run.first.state for run in both_orders),
     )
 
 

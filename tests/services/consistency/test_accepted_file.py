@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.search.findings.accepted_file import AcceptedFindings
+from simharness.services.consistency.accepted_file import AcceptedFindings
 from simharness.simulator.process_formats.consistency import ConsistencyTrial, Difference
 from simharness.support.errors import InputError
 

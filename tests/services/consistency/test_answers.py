@@ -78,3 +78,12 @@ def test_a_longer_list_rebinds_no_id() -> None:
 def test_a_race_may_answer_as_if_the_background_work_had_ended() -> None:
     serial = SerialAnswers(answers(202, 409), answers(409, 202), settled=[answers(202, 202)])
     assert serial.difference(answers(202, 202)) is None
+
+
+@pytest.mark.parametrize("is_follower_refused", [False, True])
+def test_a_refusal_may_show_only_in_the_body(is_follower_refused) -> None:
+    won, lost = HttpAnswer(200, body=b'{"ok": true}'), HttpAnswer(200, body=b'{"ok": false}')
+    serial = SerialAnswers([won, lost], [lost, won], is_follower_refused=is_follower_refused)
+    difference = serial.difference([won, won])
+    assert (difference and difference.actual) == (['200 {"ok": true}'] * 2 if is_follower_refused else None)
+    assert serial.difference([lost, won]) is None
