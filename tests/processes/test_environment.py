@@ -136,20 +136,20 @@ def test_a_preloaded_module_changes_nothing_real(call: str, modules: Path) -> No
     assert modules.joinpath(f"{name}.py").exists()
 
 
-def test_preloading_ends_where_the_program_changes_its_environment(modules: Path) -> None:
-    """A package that is imported afterwards must see the change."""
+def test_preloading_continues_where_the_program_changes_its_environment(modules: Path) -> None:
+    """Each peer checks the variables itself, see `test_stale_imports.py`."""
     modules.joinpath("sets.py").write_text("import os, json\nos.environ['MODE'] = 'test'\nimport csv\n")
-    assert imports_of("sets").packages == ("os", "json")
+    assert imports_of("sets").packages == ("os", "json", "csv", "os.environ")
 
 
 @pytest.mark.parametrize(
     ("first_line", "config", "is_shared"),
-    [("pass", {}, True), ("os.environ['MODE'] = 'test'", {}, False), ("pass", {"preload": ["os"]}, False)],
+    [("pass", {}, True), ("sys.path.insert(0, 'vendor')", {}, False), ("pass", {"preload": ["os"]}, False)],
 )
 def test_different_entries_share_a_template(
     modules: Path, first_line: str, config: dict[str, list[str]], is_shared: bool
 ) -> None:
-    """Unless a peer has another `preload`, or changes its environment before it may import a package."""
+    """Unless a peer has another `preload`, or changes its search path before it may import a package."""
     report = "print(ctypes.CDLL(None).getppid(), 'colorsys' in sys.modules)"
     client = f"client_{len(first_line)}"
     modules.joinpath("server.py").write_text(f"import colorsys, ctypes, sys\ndef main(): {report}\n")

@@ -23,15 +23,11 @@ def test_used_attributes_of_installed_modules_are_found(tmp_path: Path, monkeypa
 @pytest.mark.parametrize(
     "change",
     [
-        "os.environ['X'] += 'b'",
-        "os.environ |= {'X': 'b'}",
-        "del os.environ['X']",
-        "os.environ.clear()",
-        "for name in 'XY': os.environ[name] = 'b'",
-        "with open('x') as file: os.environ['X'] = file.read()",
-        "if os: pass\nelse: os.environ['X'] = 'b'",
-        "if not load_dotenv(): pass",
-        "def prepare(): os.environ['X'] = 'b'\nprepare()",
+        "for name in 'XY': sys.path.insert(0, name)",
+        "with open('x') as file: sys.path = [file.read()]",
+        "if os: pass\nelse: sys.path.insert(0, 'vendor')",
+        "if not monkey.patch_all(): pass",
+        "def prepare(): sys.path.insert(0, 'vendor')\nprepare()",
         "conf.load()",
         "def prepare(): conf.load()\nprepare()",
         "from conf import load as prepare\nprepare()",
@@ -40,28 +36,11 @@ def test_used_attributes_of_installed_modules_are_found(tmp_path: Path, monkeypa
         "sys.path[:0] = ['vendor']",
     ],
 )
-def test_no_import_is_shared_after_a_change_of_the_environment(tmp_path: Path, change: str) -> None:
+def test_no_import_is_shared_after_an_import_change(tmp_path: Path, change: str) -> None:
     """A function changes nothing until it is called."""
-    (tmp_path / "conf.py").write_text("def load(): store()\ndef store(): os.environ['X'] = 'b'")
+    (tmp_path / "conf.py").write_text("def load(): store()\ndef store(): sys.path.insert(0, 'vendor')")
     code = f"import conf\nprint()\nimport wave\n{change}\nimport colorsys"
     assert module_search.imports_of_code(code.encode(), str(tmp_path)).packages == ("wave",)
-
-
-@pytest.mark.parametrize(
-    ("code", "is_alias"),
-    [
-        ("env = os.environ", True),
-        ("from os import environ as env", True),
-        ("from os import environ\ndef env(): return environ", True),
-        ("env = os.environ | {}", False),
-        ("def wsgi(environ): env = environ", False),
-    ],
-)
-def test_no_import_is_shared_after_an_alias_of_the_environment(tmp_path: Path, code: str, is_alias: bool) -> None:
-    (tmp_path / "conf.py").write_text(code)
-    for main in (code, "import conf"):
-        found = module_search.imports_of_code(f"{main}\nimport wave".encode(), str(tmp_path))
-        assert ("wave" in found.packages, found.allows_others) == (not is_alias, not is_alias)
 
 
 def test_a_new_site_directory_may_affect_imports(tmp_path: Path) -> None:

@@ -6,11 +6,9 @@ already imported the command's libraries. `command.py` calls `parse` and then `i
 A *launcher* is an installed program that loads the project, such as `gunicorn`. *Settings* are
 environment variables that name a project module, such as `DJANGO_SETTINGS_MODULE`.
 
-Preloading must not change what a program does. An import may read the environment, so preloading
-stops at the first module that changes the environment or `sys.path`. `module_search` finds imports by
-reading source code. It returns the installed modules up to that point as `packages`, and the module
-that stopped it as `changed_by`. If it is given a `settings` dictionary, it does not stop where the
-code assigns a settings variable, but adds the variable to that dictionary.
+Preloading must not change what a program does, so it stops at the first module that changes `sys.path`
+or applies monkey patches. `module_search` finds imports by reading source code. It returns the installed
+modules up to that point as `packages`, and the module that stopped it as `changed_by`.
 """
 
 import os
@@ -102,45 +100,27 @@ def imports_for(start: PythonStart, env: tuple[tuple[str, str], ...], _search_pa
     modules in its arguments (`uvicorn shop:app`), then of its settings modules, and `_LAZY_IMPORTS`.
     `_search_path` only serves as part of the cache key.
     """
-    imports = _imports_of(start)
+    settings: module_search.Settings = {}
+    imports = _imports_of(start, settings)
     launchers = _launcher_functions(start, imports)
     if patcher := next(filter(_may_patch, launchers), None):
         reason = f"may apply the patches of {' or '.join(_PATCHERS)}, which is installed"
         return SharedImports(imports.packages, unshared=(UnsharedImport(patcher.partition(".")[0], reason),))
     env_settings = module_search.settings_in(env)
-    # The searches below add the settings that the program's code assigns.
-    settings = dict(env_settings) if launchers else {}
+    # The environment takes precedence over the program's code. Only a launcher loads settings that the code never names.
+    settings |= {name: module for name, module in env_settings.items() if launchers or name in settings}
     if not imports.changed_by:
         launcher_imports = [name for launcher in launchers for name in module_search.imports_of_function(launcher)]
         imports = imports._replace(packages=(*imports.packages, *launcher_imports))
-    elif not launchers:
-        imports, settings = _allow_assigned_settings(start, imports, dict(env), env_settings)
     imports = module_search.with_arguments(imports, start.arguments, settings)
     packages, changed_by, _ = module_search.with_settings(imports, settings)
+    if changed_by and not imports.changed_by and not launchers:
+        # The change is in the settings, which a script may load before any of its own imports.
+        packages = module_search.with_settings(imports._replace(packages=()), settings).packages
     if changed_by:
         return SharedImports(packages, tuple(settings | env_settings), (_explain_change(start, changed_by),))
-    if settings and not launchers:
-        # Add what the script imports after assigning its settings, where the first search stopped.
-        packages += _imports_of(start, settings={}).packages
     lazy_modules = [module for name in packages for module in _LAZY_IMPORTS.get(name.partition(".")[0], ())]
     return SharedImports(tuple(dict.fromkeys((*packages, *lazy_modules))), tuple(settings | env_settings))
-
-
-def _allow_assigned_settings(
-    start: PythonStart, imports: module_search.ProgramImports, env: dict[str, str], env_settings: module_search.Settings
-) -> tuple[module_search.ProgramImports, module_search.Settings]:
-    """Search again for a script such as `manage.py`, which may change nothing but a settings variable.
-
-    Return `imports` with the new `changed_by`, and the variables that the script assigns. A module
-    that the peer's environment names takes precedence over the script's value.
-    """
-    assigned: module_search.Settings = {}
-    changed_by = _imports_of(start, assigned).changed_by
-    # If the environment gives such a variable a value that is not a project module, we cannot follow it.
-    can_read_settings = all(name in env_settings for name in env if name in assigned)
-    if can_read_settings:
-        imports = imports._replace(changed_by=changed_by)
-    return imports, {name: env_settings.get(name, module) for name, module in assigned.items()}
 
 
 def _launcher_functions(start: PythonStart, imports: module_search.ProgramImports) -> list[str]:
@@ -155,13 +135,15 @@ def _launcher_functions(start: PythonStart, imports: module_search.ProgramImport
 
 
 def _explain_change(start: PythonStart, module: str) -> UnsharedImport:
-    """Tell the user which module has ended the preloading by changing the environment."""
+    """Tell the user which module has ended the preloading with an import change."""
     if module == "__main__" and start.kind != "code":
         module = Path(start.target).name
-    return UnsharedImport(module, "has code that changes the environment or `sys.path`, which later imports must see")
+    return UnsharedImport(
+        module, "has code that changes `sys.path` or applies monkey patches, which later imports must see"
+    )
 
 
-def _imports_of(start: PythonStart, settings: module_search.Settings | None = None) -> module_search.ProgramImports:
+def _imports_of(start: PythonStart, settings: module_search.Settings) -> module_search.ProgramImports:
     if start.kind == "module":
         return module_search.imports_of_main(start.target, settings)
     if start.kind == "code":

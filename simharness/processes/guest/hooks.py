@@ -54,5 +54,4 @@ def after_import(name: str, change: Callable[[Any], object]) -> None:
 
     if name in sys.modules:
         change(sys.modules[name])
-    else:
-        sys.meta_path.insert(0, Finder)
+    sys.meta_path.insert(0, Finder)  # even a loaded module may run again, see `stale_imports.py`

@@ -148,7 +148,7 @@ def _packages_to_preload(config: Mapping[str, Any], programs: Sequence[Mapping[s
     path = tuple(search_path())
     own_imports = _scan_imports(config["entry"], tuple(config["args"]), path)
     if not own_imports.allows_others:
-        # For example, the program changes environment variables that other packages might read.
+        # For example, the program applies monkey patches that other packages must see.
         return own_imports.packages
 
     # Go in scenario order, so that all peers that can share a template compute the same key.

@@ -4,17 +4,17 @@ Peers are forked from a *template* process that has already imported their libra
 `imports_of*` functions choose those libraries: they follow imports through the project's modules,
 and collect the installed modules that they reach. Missing a library only makes starts slower.
 
-The search stops where the program *changes the environment* (variables, `sys.path` or monkey
+The search stops at an *import change* (a new directory at the front of `sys.path`, or monkey
 patches), because later imports must see that change. For this `app.py`, `imports_of("app")` has
 `flask` in its `packages` but not `redis`, and `changed_by` is "app":
 
-    import flask, os
-    os.environ["MODE"] = "test"
+    import flask, sys
+    sys.path.insert(0, "vendor")
     import redis
 
 Stopping too early is safe, whereas stopping too late changes what the program does.
 `source_steps.py` reduces each file to *steps*: imported names, `Call`s and the marker
-`ENVIRONMENT_CHANGED`, in source order. This module locates the files and follows their steps.
+`IMPORT_CHANGE`, in source order. This module locates the files and follows their steps.
 """
 
 import ast
@@ -28,11 +28,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from simharness.processes.shared.source_steps import (
-    ENVIRONMENT_CHANGED,
+    IMPORT_CHANGE,
     Call,
-    EnvironmentChanges,
+    ImportChanges,
     Step,
-    aliases_environ,
     imported_by,
     mentions_change,
     parse_source,
@@ -84,8 +83,8 @@ def wrong_preload(names: Sequence[str]) -> Iterator[tuple[str, str]]:
 Settings = dict[str, str]
 """Environment variables whose value is a project module, such as `DJANGO_SETTINGS_MODULE`.
 
-A search that is given this dictionary adds such variables when the program sets them, instead of
-stopping there. The caller must then not share any import that reads one of these variables.
+A search that is given this dictionary adds such variables when the program sets them. The caller can
+then share the imports of those modules too.
 """
 
 
@@ -95,7 +94,7 @@ class ProgramImports(NamedTuple):
     packages: tuple[str, ...]
     """The installed modules that the program's own modules import at the top, in the order of import."""
     changed_by: str | None
-    """The first module with code that changes the environment, if there is one."""
+    """The first module with code that makes an import change, if there is one."""
     is_installed: bool = False
     """Whether the program's entry module is itself installed."""
 
@@ -111,7 +110,7 @@ def imports_of(module: str, settings: Settings | None = None) -> ProgramImports:
     A module belongs to the program if it is part of the project. `packages` also has the attributes of installed
     modules that the program uses, such as `websockets.connect`: some packages import a submodule on the first use of an attribute.
 
-    `packages` ends where the program changes its environment, because the modules after that point must see the change.
+    `packages` ends at the program's first import change, because the modules after that point must see the change.
     """
     packages, changed_by, _ = _follow_imports([module], b"", search_path(), settings)
     others = tuple([name for name in packages if name != module])
@@ -120,7 +119,6 @@ def imports_of(module: str, settings: Settings | None = None) -> ProgramImports:
 
 def imports_of_code(source: bytes, directory: str = "", settings: Settings | None = None) -> ProgramImports:
     """Return the imports of the code of `__main__`. Modules are also looked for in `directory`."""
-    source = _without_settings(source, settings)
     path = [directory, *search_path()] if directory else search_path()
     return _follow_imports(list(steps_of_file(source, "")), source, path, settings)
 
@@ -134,7 +132,7 @@ def imports_of_main(module: str, settings: Settings | None = None) -> ProgramImp
     """Return the imports of `python -m MODULE`. The module that runs is not among them, also if it is installed."""
     name = f"{module}.__main__" if _find_spec(f"{module}.__main__", search_path()) else module
     spec = _find_spec(name, search_path())
-    source = _without_settings(_read_source(Path(spec.origin)), settings) if spec is not None and spec.origin else b""
+    source = _read_source(Path(spec.origin)) if spec is not None and spec.origin else b""
     return _follow_imports(
         [*_parent_packages(name), *steps_of_file(source, name.rpartition(".")[0])], source, search_path(), settings
     )
@@ -170,13 +168,13 @@ def _merge_imports(first: ProgramImports, second: ProgramImports) -> ProgramImpo
 
 
 def imports_of_function(name: str) -> list[str]:
-    """Return the unconditional imports of the function `module.function`, up to its first change of the environment."""
+    """Return the unconditional imports of the function `module.function`, up to its first import change."""
     module, _, function = name.rpartition(".")
     file = file_of(module, search_path()) or ""
     definitions = parse_source(_read_source(Path(file))).body if file.endswith(".py") else []
     body = next((node.body for node in definitions if isinstance(node, ast.FunctionDef) and node.name == function), [])
     names = imported_by(body, _package_of(module, file))
-    return list(takewhile(ENVIRONMENT_CHANGED.__ne__, names))
+    return list(takewhile(IMPORT_CHANGE.__ne__, names))
 
 
 def is_launcher(module: str) -> bool:
@@ -206,7 +204,7 @@ def direct_imports(module: str, path: list[str]) -> list[str]:
         return []
     package = _package_of(module, file)
     names = (*_parent_packages(module), *steps_of_file(_read_source(Path(file)), package))
-    return [name for name in dict.fromkeys(names) if isinstance(name, str) and name != ENVIRONMENT_CHANGED]
+    return [name for name in dict.fromkeys(names) if isinstance(name, str) and name != IMPORT_CHANGE]
 
 
 def unconditional_imports(module: str, file: str) -> list[str]:
@@ -218,14 +216,14 @@ def unconditional_imports(module: str, file: str) -> list[str]:
 
 
 def may_affect_imports(file: str) -> bool:
-    """Tell whether any code of a module changes the environment, or what an import finds."""
+    """Tell whether any code of a module makes an import change, or otherwise changes what an import finds."""
     source = _read_source(Path(file)) if file.endswith(".py") else b""
     return mentions_change(source) or bool(_SEARCH_CHANGE.search(source.decode("latin-1")))
 
 
-def changes_environment_on_import(file: str) -> bool:
-    """Tell whether a module changes the environment outside of functions."""
-    return ENVIRONMENT_CHANGED in imported_by(top_level_statements(parse_source(_read_source(Path(file))).body), "")
+def makes_import_change(file: str) -> bool:
+    """Tell whether a module makes an import change outside of functions."""
+    return IMPORT_CHANGE in imported_by(top_level_statements(parse_source(_read_source(Path(file))).body), "")
 
 
 def has_distributions(directory: Path) -> bool:
@@ -265,7 +263,7 @@ def _follow_imports(
     *,
     follows_strings: bool = False,
 ) -> ProgramImports:
-    """Follow steps depth first, and return the installed modules reached before the environment changes.
+    """Follow steps depth first, and return the installed modules reached before an import change.
 
     Args:
         steps: Where to begin.
@@ -274,9 +272,8 @@ def _follow_imports(
         settings: Updated in place. See `Settings`.
         follows_strings: Also treat strings such as `"site.urls"` as imports.
     """
-    if aliases_environ(main):
-        return ProgramImports((), changed_by="__main__")
-    changes = EnvironmentChanges(main)
+    _add_settings(main, settings)
+    changes = ImportChanges(main)
     packages: dict[str, None] = {}  # an ordered set
     visited: set[str] = set()
     pending = steps[::-1]  # a stack
@@ -296,9 +293,8 @@ def _follow_imports(
         elif _is_installed(spec):
             packages[name] = None
         else:
-            source = _without_settings(_read_source(Path(str(spec.origin))), settings)
-            if aliases_environ(source):
-                return ProgramImports(tuple(packages), changes.first_module or name)
+            source = _read_source(Path(str(spec.origin)))
+            _add_settings(source, settings)
             changes.add_module(name, source)
             package = name if spec.submodule_search_locations else parent
             named_modules = _modules_in_strings(source, path) if follows_strings else ()
@@ -306,17 +302,13 @@ def _follow_imports(
     return ProgramImports(tuple(packages), changes.first_module)
 
 
-def _without_settings(source: bytes, settings: Settings | None) -> bytes:
-    """Add the `Settings` that a file sets to `settings`, and blank those statements so that the search continues."""
+def _add_settings(source: bytes, settings: Settings | None) -> None:
+    """Add the `Settings` that a file assigns to `settings`. Existing values win, as with `setdefault`."""
     if settings is None:
-        return source
-
-    def extract_setting(match: re.Match[bytes]) -> bytes:
-        new_settings = settings_in([(match[1].decode(), match[2].decode())])
-        settings.update(new_settings | settings)  # the environment wins, as with `setdefault`
-        return b"None" if new_settings else match[0]
-
-    return _SETTINGS_VARIABLE.sub(extract_setting, source)
+        return
+    assignments = [(name.decode(), value.decode()) for name, value in _SETTINGS_VARIABLE.findall(source)]
+    for name, module in settings_in(assignments).items():
+        settings.setdefault(name, module)
 
 
 def _modules_in_strings(source: bytes, path: list[str]) -> Iterator[str]:

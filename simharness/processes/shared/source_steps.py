@@ -1,11 +1,12 @@
 """Work out from a file's source code what importing it would do, as a sequence of *steps*.
 
 `module_search.py` follows these steps to choose the libraries that can be imported before a program
-starts. It must stop where the program *changes the environment*, since later imports must see that.
+starts. It must stop at an *import change*: code that puts a directory at the front of `sys.path`, or
+that monkey-patches the standard library. Later imports must see such a change.
 
-    from flask import Flask   # "flask", "flask.Flask"
-    config.load()             # Call("load")
-    os.environ["A"] = "1"     # ENVIRONMENT_CHANGED
+    from flask import Flask        # "flask", "flask.Flask"
+    config.load()                  # Call("load")
+    sys.path.insert(0, "vendor")   # IMPORT_CHANGE
 
 The analysis is approximate, and may repeat a step. A missed import or a spurious change only makes
 the program start more slowly. A missed change can alter its behaviour.
@@ -19,20 +20,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-ENVIRONMENT_CHANGED: Final = "(the environment is changed)"
+IMPORT_CHANGE: Final = "(an import change)"
 _CHANGE_PATTERNS: Final = (
-    r"environb?\[.*\] *[|+]?=(?!=)",  # environ["NAME"] = ...
-    r"environb? *\|=",
-    r"environb?\.(setdefault|update|pop|popitem|clear)\(",
-    r"del [\w.]*\benvironb?\[",
-    r"(putenv|unsetenv|load_dotenv|read_env)\(",
     r"sys\.path\.insert\(",
     r"sys\.path(\[[\d:]*\])? *=(?!=)",  # sys.path = ..., or sys.path[:0] = ...
     r"(patch_all|monkey_patch|monkey\.patch_\w+)\(",  # gevent and eventlet
 )
-_ENVIRONMENT_CHANGE: Final = re.compile(rf"\b({'|'.join(_CHANGE_PATTERNS)})")
-"""A change that later imports must see: to the variables, to the front of `sys.path`, or by monkey-patching."""
-_ENVIRON: Final = ("environ", "environb")
+_CHANGE: Final = re.compile(rf"\b({'|'.join(_CHANGE_PATTERNS)})")
 
 
 class Call(NamedTuple):
@@ -42,7 +36,7 @@ class Call(NamedTuple):
 
 
 Step = str | Call
-"""An absolute dotted name that is imported, `ENVIRONMENT_CHANGED`, or a call."""
+"""An absolute dotted name that is imported, `IMPORT_CHANGE`, or a call."""
 
 
 def steps_of_file(source: bytes, package: str) -> Iterator[Step]:
@@ -61,7 +55,7 @@ def steps_of_file(source: bytes, package: str) -> Iterator[Step]:
 
 
 def _steps(body: Sequence[ast.stmt], package: str) -> Iterator[Step]:
-    """Yield the imports, calls and changes of the environment outside of functions, in their order."""
+    """Yield the imports, calls and import changes outside of functions, in their order."""
     for node in body:
         if _only_starts_program(node):
             yield from imported_by(top_level_statements([node]), package)
@@ -72,8 +66,8 @@ def _steps(body: Sequence[ast.stmt], package: str) -> Iterator[Step]:
             yield from imported_by([node], package)
         # Imports count only in the first branch, but changes and calls count in every branch.
         for part in _outside_functions(node):
-            if isinstance(part, ast.Call | ast.Assign | ast.AugAssign | ast.Delete) and _has_change(part):
-                yield ENVIRONMENT_CHANGED
+            if isinstance(part, ast.Call | ast.Assign) and _has_change(part):
+                yield IMPORT_CHANGE
         yield from _calls_in(_outside_functions(node))
 
 
@@ -95,28 +89,16 @@ def _calls_in(nodes: Iterable[ast.AST]) -> list[Call]:
 
 
 def mentions_change(source: bytes) -> bool:
-    """Return whether any text in a file looks like a change of the environment."""
-    return bool(_ENVIRONMENT_CHANGE.search(source.decode("latin-1")))
+    """Return whether any text in a file looks like an import change."""
+    return bool(_CHANGE.search(source.decode("latin-1")))
 
 
 def _has_change(node: ast.AST) -> bool:
-    return bool(_ENVIRONMENT_CHANGE.search(ast.unparse(node)))
+    return bool(_CHANGE.search(ast.unparse(node)))
 
 
-def aliases_environ(source: bytes) -> bool:
-    """Tell whether a file gives `os.environ` another name. Any statement may then change it."""
-    nodes = list(ast.walk(parse_source(source))) if b"environ" in source else []
-    from_os = [
-        name for node in nodes if isinstance(node, ast.ImportFrom) and node.module == "os" for name in node.names
-    ]
-    imported = [name for name in from_os if name.name in _ENVIRON]
-    names = [*(f"os.{name}" for name in _ENVIRON), *(name.name for name in imported)]
-    values = [node.value for node in nodes if isinstance(node, ast.Assign | ast.AnnAssign | ast.NamedExpr | ast.Return)]
-    return any(name.asname for name in imported) or any(value and ast.unparse(value) in names for value in values)
-
-
-class EnvironmentChanges:
-    """Knows which steps change the environment, directly or through calls, in the modules added so far.
+class ImportChanges:
+    """Knows which steps make an import change, directly or through calls, in the modules added so far.
 
     Functions are matched by their bare name. If one `setup` makes a change, every call of a `setup` counts.
     """
@@ -124,14 +106,14 @@ class EnvironmentChanges:
     def __init__(self, main: bytes) -> None:
         self.first_module = "__main__" if mentions_change(main) else None
         """The first module with a change anywhere in its source, even in a function that is never called."""
-        self._changing_steps: set[Step] = {ENVIRONMENT_CHANGED}
+        self._changing_steps: set[Step] = {IMPORT_CHANGE}
         self._callers: dict[Step, list[Call]] = {}
         """The reversed call graph: for each step, the functions that contain it."""
         self._unanalysed_sources: list[bytes] = []
         self._extend_call_graph(main)
 
     def is_change(self, step: Step) -> bool:
-        """Return whether a step may change the environment."""
+        """Return whether a step may make an import change."""
         return step in self._changing_steps
 
     def add_module(self, name: str, source: bytes) -> None:
@@ -163,7 +145,7 @@ def _definitions(source: bytes) -> Sequence[tuple[Call, Sequence[Step]]]:
     for node in ast.walk(parse_source(source)):
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
             changes = may_change and _has_change(node)
-            definitions.append((Call(node.name), [ENVIRONMENT_CHANGED] if changes else _calls_in(ast.walk(node))))
+            definitions.append((Call(node.name), [IMPORT_CHANGE] if changes else _calls_in(ast.walk(node))))
         elif isinstance(node, ast.alias) and node.asname:
             definitions.append((Call(node.asname), [Call(node.name)]))
     return definitions
@@ -188,8 +170,8 @@ def imported_by(statements: Iterable[ast.stmt], package: str) -> Iterator[str]:
             stem = ".".join(part for part in (base, node.module) if part)
             yield stem
             yield from (f"{stem}.{alias.name}" for alias in node.names)
-        elif isinstance(node, ast.Expr | ast.Assign | ast.AugAssign | ast.Delete) and _has_change(node):
-            yield ENVIRONMENT_CHANGED
+        elif isinstance(node, ast.Expr | ast.Assign) and _has_change(node):
+            yield IMPORT_CHANGE
 
 
 def top_level_statements(body: list[ast.stmt]) -> Iterator[ast.stmt]:

@@ -72,7 +72,7 @@ class TemplateImports:
     ) -> list[str] | None:
         """Request: record that an import cannot be shared, and return its dependencies that still can.
 
-        Return None if the import changes the environment, so that no later import can be shared.
+        Return None if no later import can be shared, because of a change that those imports must see.
 
         Args:
             running: The modules that are being imported, outermost first.
@@ -83,7 +83,8 @@ class TemplateImports:
         names = None if loaded is None else remaining_imports(running, set(loaded), path)
         module = running[-1]
         if names is None:
-            self.unshared[UnsharedImport(module, f"uses {resource} and changes the environment on import")] = None
+            change = "changes the environment" if loaded is None else "changes `sys.path` or applies monkey patches"
+            self.unshared[UnsharedImport(module, f"uses {resource} and {change} on import")] = None
             return None
         self.unshared[UnsharedImport(module, f"uses {resource} on import", tuple(running))] = None
         given_up = [package for cause in self.unshared for package in cause.packages or ()]

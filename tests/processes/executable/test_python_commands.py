@@ -117,7 +117,7 @@ def test_a_launcher_shares_what_its_settings_name(project: Path, framework: Path
     ).exists() != sys.dont_write_bytecode  # the next process compiles nothing
 
 
-@pytest.mark.parametrize("change", ["", "import os; os.environ['MODE'] = 'test'\n"])
+@pytest.mark.parametrize("change", ["", "import sys; sys.path.insert(0, 'vendor')\n"])
 def test_a_script_shares_what_its_settings_name(project: Path, framework: Path, change: str) -> None:
     """As `manage.py` does. Its own later imports must see what the settings change."""
     write(project / "web/settings.py", f"{change}URLS = 'web.urls'")
@@ -129,15 +129,14 @@ def test_a_script_shares_what_its_settings_name(project: Path, framework: Path, 
 
 
 def test_the_other_imports_of_an_unshared_package_are_shared(framework: Path) -> None:
-    """Unless it changes the environment, before or after it uses the peer. A costly package is reported."""
+    """Unless it has changed the environment, or is going to change the search path. A costly package is reported."""
     parts = [f"part{number}" for number in range(MANY_MODULES)]
-    change = "os.environ['MODE']='test'\n"
     sources = {
         "large/__init__.py": f"from . import owner, {', '.join(parts)}",
         "large/owner.py": "import os\nPID = os.getpid()",
         **{f"large/{name}.py": "import frame.http\nif not frame: import frame.unused" for name in parts},
-        "early.py": f"import os\n{change}os.getpid()",
-        "late.py": f"import os\nos.getpid()\n{change}",
+        "early.py": "import os\nos.environ['MODE'] = 'test'\nos.getpid()",
+        "late.py": "import os, sys\nos.getpid()\nsys.path.insert(0, 'vendor')",
     }
     for name, text in sources.items():
         write(framework / name, text)

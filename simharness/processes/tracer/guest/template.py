@@ -160,7 +160,7 @@ class _Importer:
         source code of `b`, and returns it in `remaining`. We report `[[a], [x, y, c]]`.
 
         `loaded` is None if the import has already changed the environment, and `remaining` is None
-        if it has done so or is going to. We then report only `[[a], [x]]`.
+        if it has done so or is going to make an import change. We then report only `[[a], [x]]`.
         """
         names = self._names
         index = self._index
@@ -171,7 +171,7 @@ class _Importer:
         if reason != _IMPORT_FAILED:
             remaining = request("give_up_import", culprits, reason, loaded, [*map(str, sys.path)])
         # The modules that have finished importing can still be shared. So can later imports, unless
-        # the abandoned import changes the environment: they would have to see that change.
+        # the abandoned import makes a change that they would have to see.
         later: tuple[str, ...] = ()
         if remaining is not None and loaded is not None:
             later = (*remaining, *names[index:])

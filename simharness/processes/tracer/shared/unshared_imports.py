@@ -24,7 +24,7 @@ def remaining_imports(running: Sequence[str], loaded: Collection[str], path: lis
     """Return the installed modules that an abandoned import would have gone on to load.
 
     The search stops at a module whose code could affect later imports. Return None if that module
-    has not finished loading and changes the environment on import.
+    has not finished loading and makes an import change (see `source_steps.py`).
 
     Args:
         running: The modules that were being imported, outermost first.
@@ -42,7 +42,7 @@ def remaining_imports(running: Sequence[str], loaded: Collection[str], path: lis
         visited.add(name)
         is_finished = name in loaded and name not in running
         if is_in_packages(name, packages) and module_search.may_affect_imports(file):
-            if not is_finished and module_search.changes_environment_on_import(file):
+            if not is_finished and module_search.makes_import_change(file):
                 return None
             return shareable
         if is_finished:

@@ -1,0 +1,147 @@
+"""Keep a peer from using a shared module that has read other variables than the peer would give it.
+
+A module that the template has imported is *pending* until the peer first imports it too. At that
+moment a real process would run the module, so we replay its actions (`import_log.py`) against the
+peer's environment. There are two outcomes:
+
+- Each read gives the recorded value. The module's writes take effect, and the peer uses the module.
+- A read gives another value, so the module that made it is *stale*. We discard that module and all
+  pending modules that import it, and Python runs them again.
+
+The check makes no system call, and so takes no virtual time.
+"""
+
+import os
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from importlib.machinery import EXTENSION_SUFFIXES
+from typing import NoReturn
+
+from simharness.processes.guest.failures import Failures
+from simharness.processes.guest.import_hook import namespace_of
+from simharness.processes.guest.import_log import Action, Import, Read, Write
+from simharness.processes.shared import frames
+
+
+class StaleImportError(ImportError):
+    """A stale module cannot be imported again."""
+
+
+class PendingImports:
+    """The pending modules that use variables, directly or through their imports.
+
+    A template creates this object after its last import, and each peer calls `before_import` on its
+    own copy. A module stops being pending together with all that it imports, so discarding pending
+    modules never affects a module that is in use.
+    """
+
+    def __init__(self, actions: Mapping[str, Sequence[Action]]) -> None:
+        self._pending = dict(actions)
+        self._importers: dict[str, list[str]] = {}
+        for module, module_actions in actions.items():
+            for action in module_actions:
+                if isinstance(action, Import) and action.module in actions:
+                    self._importers.setdefault(action.module, []).append(module)
+        self._hidden: dict[str, object] = {}
+        """The pending attributes that were removed from their packages, by dotted name."""
+        self._refusals: dict[str, str] = {}
+        """The error message for each discarded C extension."""
+
+        affected: dict[str, None] = {}
+        for module, module_actions in actions.items():
+            if not all(isinstance(action, Import) for action in module_actions):
+                dependents = self._dependents_of(module)
+                self._hide_lazy_attributes(dependents)
+                affected |= dependents
+        self._pending = {module: actions[module] for module in affected}
+
+    def before_import(self, module: str) -> None:
+        """Accept or discard a pending module that the peer is about to import.
+
+        Raises:
+            StaleImportError: If the module is a discarded C extension.
+        """
+        if module in self._pending:
+            self._check(module)
+        if module in self._refusals:
+            _refuse(self._refusals[module])
+
+    def _check(self, module: str) -> None:
+        reached: dict[str, None] = {}
+        writes: dict[str, str | None] = {}
+        for actor, action in self._replay(module, reached):
+            if isinstance(action, Write):
+                writes[action.variable] = action.value
+            elif writes.get(action.variable, os.environ.get(action.variable)) != action.value:
+                self._discard(actor, action.variable)
+                return
+        set_variables(writes.items())
+        for name in reached:
+            self._accept(name)
+
+    def _replay(self, module: str, reached: dict[str, None]) -> Iterator[tuple[str, Read | Write]]:
+        """Yield the reads and writes of an import in order, each with its module. Add the pending modules to `reached`."""
+        reached[module] = None
+        for action in self._pending[module]:
+            if not isinstance(action, Import):
+                yield module, action
+            elif action.module in self._pending and action.module not in reached:
+                yield from self._replay(action.module, reached)
+
+    def _accept(self, module: str) -> None:
+        del self._pending[module]
+        if module in self._hidden:
+            package, _, attribute = module.rpartition(".")
+            namespace_of(package).setdefault(attribute, self._hidden.pop(module))
+
+    def _discard(self, stale: str, variable: str) -> None:
+        for module in self._dependents_of(stale):
+            del self._pending[module]
+            if str(namespace_of(module).get("__file__")).endswith(tuple(EXTENSION_SUFFIXES)):
+                self._refusals[module] = (
+                    f"{stale} reads the variable {variable} on import, and the program has changed that variable. "
+                    f"The simulator has imported {stale} in advance, and cannot load the C extension {module} again. "
+                    f"Give {variable} its final value in `env`"
+                )
+            loaded = sys.modules.pop(module, None)
+            package, _, attribute = module.rpartition(".")
+            namespace = namespace_of(package)
+            if loaded is not None and namespace.get(attribute) is loaded:
+                del namespace[attribute]  # or else `from package import module` would still find it
+
+    def _dependents_of(self, module: str) -> dict[str, None]:
+        """Return a module and the pending modules that import it, directly or indirectly, as an ordered set."""
+        dependents = {module: None}
+        unvisited = [module]
+        while unvisited:
+            for importer in self._importers.get(unvisited.pop(), ()):
+                if importer in self._pending and importer not in dependents:
+                    dependents[importer] = None
+                    unvisited.append(importer)
+        return dependents
+
+    def _hide_lazy_attributes(self, dependents: Mapping[str, None]) -> None:
+        """Make packages import these names again on first use. A plain `package.name` would bypass the check."""
+        for name in dependents:
+            package, _, attribute = name.rpartition(".")
+            namespace = namespace_of(package)
+            is_lazy = "__getattr__" in namespace or hasattr(type(sys.modules.get(package)), "__getattr__")
+            if is_lazy and package not in dependents and attribute in namespace:
+                self._hidden[name] = namespace.pop(attribute)
+
+
+def set_variables(values: Iterable[tuple[str, str | None]]) -> None:
+    """Set environment variables, and delete those whose value is None."""
+    for variable, value in values:
+        if value is None:
+            os.environ.pop(variable, None)
+        else:
+            os.environ[variable] = value
+
+
+def _refuse(message: str) -> NoReturn:
+    """Fail the run, even if the program catches the error and does without the module."""
+    error = StaleImportError(message)
+    stack = [frames.SourceLine.of(frame) for frame in frames.frames_of(sys._getframe())]
+    Failures.of_process.add_error(error, at=stack)
+    raise error
