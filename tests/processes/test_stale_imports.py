@@ -102,3 +102,10 @@ def test_a_stale_extension_fails_the_run_even_if_the_error_is_caught() -> None:
     (failure,) = ran.of("a", "ProgramFailed")
     assert "native reads the variable LEVEL on import" in failure["error"]
     assert "Give LEVEL its final value in `env`" in failure["error"]
+
+
+def test_the_hooks_of_the_simulator_apply_to_a_module_that_runs_again() -> None:
+    """Otherwise errors in that module would go unnoticed."""
+    hook = "from simharness.processes.guest.hooks import after_import; after_import('reader', lambda m: print(m.LEVEL))"
+    ran = running.run("app.node:main", args=[f"{hook}\n{SET}import reader"], **SETTINGS)
+    assert ran.printed() == ["None", "new"]

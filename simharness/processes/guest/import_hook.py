@@ -27,7 +27,6 @@ def before_each_import(observe: Callable[[str], None]) -> None:
         for imported in _imported_names(name, package, level, attributes):
             observe(imported)
 
-    @functools.wraps(original)
     def observed(name: str, globals: Any = None, locals: Any = None, fromlist: Any = (), level: int = 0) -> Any:
         try:
             package = globals.get("__package__") if isinstance(globals, dict) else None
@@ -41,6 +40,7 @@ def before_each_import(observe: Callable[[str], None]) -> None:
     # This frame lies between the importer and the imported module. `warnings` and our stall points
     # skip such frames by their file name.
     observed.__code__ = observed.__code__.replace(co_filename=_MACHINERY_FILE)
+    functools.update_wrapper(observed, original)
     builtins.__import__ = staticmethod(
         observed
     )  # like the original, it does not become a method when a class stores it
