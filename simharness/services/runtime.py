@@ -8,6 +8,9 @@ peer cannot be one.
 `scenarios.py` calls `choose_runtime`, which looks for such reasons in the commands and in the
 project's imports. The choice must not depend on where or how a package is installed. If it misses a
 reason, the program is refused when it attempts the unsupported operation.
+
+Only a run shows whether a test uses `world.check_consistency`, which needs executables. The search
+then starts again; see `NeedsExecutablesError`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -103,6 +106,8 @@ def _parse_python_command(command: Sequence[str]) -> _ProgramEntry | None:
 
 def _reasons_in_settings(config: Mapping[str, Any]) -> Iterator[str]:
     command = config["command"]
+    if "commands" in config:
+        yield "has `commands`"
     if _parse_python_command(command) is None:
         words = command[:2] if command[0] in {"python", "python3"} else [Path(command[0]).name]
         yield f"runs `{' '.join(words)}`, which is not a Python module or script"

@@ -27,6 +27,7 @@ import msgspec
 from hypothesis.errors import InvalidArgument
 
 from simharness.search.coverage.fault_coverage import FaultCoverage, fault_coverage
+from simharness.search.loop import NeedsExecutablesError
 from simharness.search.settings import seed_number
 from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.services.faults.planner import Planner
@@ -46,6 +47,8 @@ _MAX_LAG: Final = 1_024
 is higher than under pytest: a sweep may have a whole cluster to keep busy."""
 _MAX_ATTEMPTS: Final = 100
 """How many runs `draw` tries before it gives up on finding one that is not rejected."""
+_MAX_PROBES: Final = 20
+"""The same limit for `_choose_runtime`. It is lower, because each process of a sweep repeats these runs."""
 _PLANNED_FIELD: Final = "trial"
 """The key under which saved rows store their `PlannedExample`."""
 
@@ -80,6 +83,26 @@ class ServiceTarget(SearchableTarget):
                 self._test = loaded.value.searchable()
         except InvalidArgument as error:
             raise InputError(file=name, field="TARGET", rule=str(error)) from None
+        self._choose_runtime()
+
+    def _choose_runtime(self) -> None:
+        """Switch to executables if the first example that is not rejected needs them.
+
+        A sweep cannot start again as a search does, because all its processes must agree on the runtime.
+        """
+        if self._test.with_executables is None:
+            return
+        try:
+            for attempt in range(_MAX_PROBES):
+                seed = f"runtime {attempt}"
+                probe = self._run(0, PlannedExample(own_seed=seed, draw_seed=seed, is_simplest=attempt == 0))
+                if not probe.findings.is_rejected:
+                    return
+        except NeedsExecutablesError as error:
+            with self._using_overrides():
+                self._test = self._test.with_executables(error.reason)
+        except InputError:
+            pass  # the sweep reports it when one of its own examples raises it
 
     def begin_search(self, first_seed: int) -> Planner:
         """Return a new planner for a sweep, or for one shard (a separately run subset of its seeds)."""

@@ -9,14 +9,20 @@ The *command* is the peer's first process, `main`, with all its descendants. The
 - A non-zero status is a failure, unless the scenario's signal killed the command, a Python process
   exited in its handler for that signal, or Python has already reported the error. Other processes
   fail the run by their status only if they crash, as with SIGSEGV.
+- A *sidecar*, such as the command server, is a helper process beside the command. It and its
+  descendants are not part of the command: they get no stop signal, and are killed when it ends.
+- Only `main` gets the stop signal. If it is a script that does not pass the signal on, or does not
+  wait, the server is killed before its shutdown code has run. A Pass lists such a server.
 """
 
 import os
 import signal
 from typing import TYPE_CHECKING, Final
 
-from simharness.processes.tracer.threads import Process, Thread
+from simharness.processes.tracer.threads import Process, Thread, signal_bit
 from simharness.simulator.process_formats.program_events import (
+    PROGRAM_ERROR_TOLERATED,
+    Excuse,
     Symptom,
 )
 
@@ -48,6 +54,7 @@ class CommandOutcome:
         self._machine = machine
         self.main: Process | None = None
         """The first process, while it is alive."""
+        self.sidecar: Process | None = None
         self.sent_signal = 0
         """The last signal that the scenario sent, or 0."""
         self.has_lost_child = False
@@ -62,9 +69,18 @@ class CommandOutcome:
         self._exiting_in_handler: list[Process] = []
         """The processes that have begun to exit in their handler of the stop signal."""
 
-    def is_first_process(self, thread: Thread) -> bool:
-        """Request: return whether this is the machine's main process, which has no parent to judge it."""
-        return thread.process is self.main
+    def detach_sidecar(self, _thread: Thread, pid: int) -> None:
+        """Request: the first process has started the sidecar, which the program must not see as its child."""
+        sidecar = self.sidecar = self._machine.processes.process(pid)
+        sidecar.parent = None
+        sidecar.belongs_to_sidecar = True
+        sidecar.stalls_itself = True  # it is not code under test, so it never stalls
+
+    def is_top_level(self, thread: Thread) -> bool:
+        """Request: return whether we started this process, so that no parent under test judges it."""
+        process = thread.process
+        is_child_of_sidecar = self.sidecar is not None and process.parent is self.sidecar
+        return process is self.main or is_child_of_sidecar
 
     def explain_end(self, thread: Thread) -> None:
         """Request: the process has reported its fatal error, so exit status 1 is not a second failure."""
@@ -78,16 +94,20 @@ class CommandOutcome:
         """Request: the process is exiting in its handler for the stop signal."""
         self._exiting_in_handler.append(thread.process)
 
+    def processes(self) -> list[Process]:
+        """Return the live processes of the command."""
+        return [process for process in self._machine.processes.alive if not process.belongs_to_sidecar]
+
     def is_running(self) -> bool:
         """Return whether the command has yet to end."""
-        return bool(self._machine.processes.alive) and not self._has_stopped
+        return bool(self.processes()) and not self._has_stopped
 
     def process_ended(self, process: Process, status: int) -> None:
         """Record a failure if any process has crashed, or if the command has ended with an error."""
         fatal_signal = os.WTERMSIG(status) if os.WIFSIGNALED(status) else 0
         exit_code = os.WEXITSTATUS(status)
         # Death by a signal does not count: a script may `kill` its server and exit before the server.
-        is_last_to_exit = not fatal_signal and not self._machine.processes.alive
+        is_last_to_exit = not (fatal_signal or process.belongs_to_sidecar or self.processes())
         is_undecided = self.status == 0 and not self._has_stopped
         decides_result = process is self.main or (is_last_to_exit and is_undecided)
         if decides_result:
@@ -97,6 +117,27 @@ class CommandOutcome:
         has_failed = decides_result and status != 0 and not self._is_expected_end(process, fatal_signal, exit_code)
         if has_failed or fatal_signal in _CRASH_SIGNALS:
             self._record_failed_end(process, fatal_signal, exit_code)
+
+    def report_untested_shutdowns(self) -> None:
+        """Before all processes are killed, list those that have not been able to handle the stop signal."""
+        stop_signal = self._machine.start.stop_signal
+        if self.sent_signal != stop_signal:
+            return
+        signal_name = signal.Signals(stop_signal).name
+        for process in self.processes():
+            # A forked worker inherits the handler of its server, which decides when to stop the worker.
+            is_worker = process.parent is not None and not process.has_executed
+            if is_worker or not _handles_signal(process, stop_signal):
+                continue
+            if not process.received_signals & signal_bit(stop_signal):
+                summary = f"missing {signal_name} for {process.name}"
+            elif self._has_stopped:
+                summary = f"early kill of {process.name} after {signal_name}"
+            else:
+                continue  # its grace period is over, so the test has asked for this kill
+            self._machine.log.add(
+                PROGRAM_ERROR_TOLERATED, error=summary, signature=summary, traceback="", excuse=Excuse.SHUTDOWN_UNTESTED
+            )
 
     def _is_expected_end(self, process: Process, fatal_signal: int, exit_code: int) -> bool:
         """Return whether the scenario asked for this end, or its cause was already reported."""
@@ -118,3 +159,9 @@ class CommandOutcome:
             cause = f"ended with {name}"
         symptom = None if fatal_signal or self._exits_after_bug else Symptom.EXIT_STATUS
         self._machine.output.add_failure(name, f"{process.name} {cause}", shows_output=True, symptom=symptom)
+
+
+def _handles_signal(process: Process, number: int) -> bool:
+    """Return whether a process has a handler for a signal, or blocks it in order to read it with `sigwait` or a signalfd."""
+    masks = process.threads[0].signal_masks()
+    return bool((masks.caught | masks.blocked) & signal_bit(number))

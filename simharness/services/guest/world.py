@@ -18,6 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from enum import Enum, auto
 from functools import partial
 from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction, isroutine
+from subprocess import CalledProcessError, CompletedProcess
 from types import AsyncGeneratorType, GeneratorType, TracebackType
 from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, TypeVar
 
@@ -32,10 +33,10 @@ from simharness.processes.guest.outage_errors import (
 from simharness.processes.guest.stall_gate import STALL_GATE
 from simharness.processes.guest.unmocked import sleep
 from simharness.search.service_rules.long_faults import MAX_SHORT_NS
-from simharness.services.guest.asserting import only_asserts
 from simharness.services.guest.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.guest.rejections import raise_first
+from simharness.services.shared.commands import COMMAND_PORT
 from simharness.services.shared.world_requests import (
     DEFAULT_FAULTS,
     FAULTS,
@@ -152,6 +153,10 @@ def _record_poll(outcome: object) -> None:
         Failures.of_process.add_handled_error(outcome, Excuse.RETRIED)
 
 
+def _is_valid_argument(word: object) -> bool:
+    return isinstance(word, str) and "\0" not in word
+
+
 def _refuse_generator(function: Callable[..., Any]) -> None:
     if isgeneratorfunction(function) or isasyncgenfunction(function):
         raise TypeError(f"{getattr(function, '__name__', function)} yields, so a call does not run it")
@@ -233,8 +238,8 @@ class World:
     def eventually(self, condition: Callable[[], _T], seconds: float = 30) -> _T:
         """Poll a function until it returns a truthy value, and return that value. Await this if the function is async.
 
-        Errors and None count as false. However, a function that contains an `assert` and returns nothing succeeds
-        as soon as it does not raise. Prefer this form, because its failure shows the compared values.
+        Errors and None count as false. To wait for assertions, put `return True` directly after the last `assert`, in
+        the same block. Prefer this form, because its failure shows the compared values.
 
         Raises:
             AssertionError: After `seconds`, with the last value or error. A blocking call that succeeds too late also fails.
@@ -243,19 +248,18 @@ class World:
             >>> world.eventually(lambda: urlopen("http://api-2:8000").status == 200)
             >>> def is_up():
             ...     assert urlopen("http://api-2:8000").status == 200
+            ...     return True
             >>> world.eventually(is_up, seconds=5)
         """
         if not callable(condition):
             raise TypeError(f"`eventually` takes a function, not {condition!r}; write `lambda: ...`")
         _refuse_generator(condition)
-        accepts_none = only_asserts(condition)
         began = time.monotonic()
 
         def is_good(result: object) -> bool:
             if isinstance(result, _LAZY_ITERATORS) or isroutine(result):
                 raise TypeError(f"the condition returns {result!r}, which is always true; call it, or use `all(...)`")
-            is_true = accepts_none if result is None else bool(result)
-            if not is_true:
+            if not result:
                 return False
             elapsed = time.monotonic() - began
             limit = seconds + _LAST_CALL_SECONDS
@@ -299,6 +303,41 @@ class World:
         if any(map(is_pending, results)) and all(map(isawaitable, results)):
             return gather_all(results)  # for example, from a lambda that calls an async function
         return results
+
+    def run(self, name: str, *extra_words: str, check: bool = True) -> CompletedProcess[str]:
+        """Run one of a service's `commands` on its machine, wait for its end, and return its status and output.
+
+        In a `check_consistency` block, a command is raced and crashed like a request.
+
+        Args:
+            name: A key of `sim.service(commands=...)`. With replicas, the command runs on one of them.
+            extra_words: Arguments to append to the command.
+            check: Whether a nonzero exit status raises an error. An unhandled Python exception fails the test in any case.
+
+        Raises:
+            CalledProcessError: If the command fails, and `check` is true.
+            OSError: If the service is unreachable, or goes down meanwhile.
+            InputError: If the name is unknown.
+
+        Example:
+            >>> jobs = sim.system(cron=sim.service(commands={"greet": "echo hello"}))
+            >>> @sim.test(jobs)
+            ... def test_greeting(world):
+            ...     assert world.run("greet", "world").stdout.strip() == "hello world"
+        """
+        from simharness.services.guest.command_client import run_command  # noqa: PLC0415  # `http.client` is slow to import
+
+        service = self._system.service_with_command(name)
+        for word in extra_words:
+            if not _is_valid_argument(word):
+                raise ArgumentError(f"world.run({name!r})", f"each argument must be a string without NUL, not {word!r}")
+        result = run_command(service, name, extra_words)
+        if check and result.returncode != 0:
+            error = CalledProcessError(result.returncode, result.args, result.stdout, result.stderr)
+            if last_lines := (result.stdout + result.stderr).splitlines()[-_OUTPUT_LINES_IN_ERROR:]:
+                error.add_note("\n  ".join(["Its last output:", *last_lines]))
+            raise error
+        return result
 
     # --- faults ----------------------------------------------------------------------------------------------------
 
@@ -366,19 +405,23 @@ class World:
         observe: Callable[[], object] | None = None,
         ignore: Sequence[str] = (),
         accept: Sequence[str] = (),
+        allow_no_effect: Sequence[str] = (),
         settle_seconds: int = 30,
         races: bool = True,
         faults: bool = True,
     ) -> "ConsistencyBlock":
         """Return a `with` or `async with` block whose HTTP requests are tested without an assertion.
 
-        The search replays them, two at a time or under a fault. The PostgreSQL, MariaDB and SQLite tables must then match
-        the result of some serial order of the same requests. Bugs that also occur in serial order are not found.
+        The search replays them, two at a time or under a fault. The PostgreSQL, MariaDB and SQLite tables, and the
+        answers, must then be possible in some serial order of the same requests. Bugs that also occur in serial
+        order are not found.
 
         Args:
             observe: A function that returns extra state as plain data, such as a payment stub's charges. It may be async.
             ignore: Tables and columns to exclude from the comparison, such as `audit_*` or `users.last_seen`.
             accept: Harmless differences. Each report prints the entries to add.
+            allow_no_effect: Requests that need not change the state, such as `POST /search`. Any other request that
+                never does, apart from GET, HEAD and OPTIONS, makes the check Inconclusive.
             settle_seconds: How long background work may take after a request.
             races: Whether to overlap pairs of requests.
             faults: Whether to inject faults into requests and their background work. The client retries if it sees a failure.
@@ -394,7 +437,14 @@ class World:
         if self._consistency_block or self._blocks:
             block.refuse(_ONE_CHECK_ERROR)
         options = block.options_of(
-            self._system, observe, settle_seconds, ignore=ignore, accept=accept, races=races, faults=faults
+            self._system,
+            observe,
+            settle_seconds,
+            ignore=ignore,
+            accept=accept,
+            allow_no_effect=allow_no_effect,
+            races=races,
+            faults=faults,
         )
         begin = partial(self._open_block, DEFAULT_FAULTS, statements=True)
         self._consistency_block = block.ConsistencyBlock(
@@ -650,7 +700,7 @@ class World:
             service = self._system.by_peer[peer]
             pauses = growing_pauses(service.ready_seconds, _extra_seconds, first=0.005)
             probe_after = min(_QUIET_SECONDS, service.ready_seconds / 2)
-            while reason := self._why_not_ready(peer, is_late=waited >= probe_after):
+            while reason := self._why_not_ready(peer, is_late=waited >= probe_after) or self._why_no_commands(peer):
                 pause = next(pauses, None)
                 if pause is None:
                     self._raise_not_ready(peer, f"is not ready after {service.ready_seconds} s: {reason}")
@@ -683,6 +733,18 @@ class World:
         except Exception as error:  # noqa: BLE001  # a user's function may raise anything
             hint = f". Does it listen on 0.0.0.0:{ready}?" if isinstance(ready, int) else ""
             return f"{type(error).__name__}: {error}{hint}"
+        return None
+
+    def _why_no_commands(self, peer: str) -> str | None:
+        """Return why a peer cannot run its `commands` yet, or None if it can or has none."""
+        if not self._system.by_peer[peer].commands:
+            return None
+        if call(GetStatus(peer, ""), ReplicaStatus).state is ReplicaState.EXITED:
+            self._raise_not_ready(peer, "has ended, so it cannot run its `commands`. Move its main command to `setup`")
+        try:
+            socket.create_connection((peer, COMMAND_PORT), timeout=1).close()
+        except OSError as error:
+            return f"its command server does not answer: {error}"
         return None
 
     def _why_preset_not_ready(self, peer: str, ready: ReadyLine, *, has_printed: bool, is_late: bool) -> str | None:
