@@ -3,6 +3,7 @@
 import shutil
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from markupsafe import _speedups
@@ -27,6 +28,7 @@ LIBRARIES = {
     "lazy_user.py": "from lazy import LEVEL",
     "second_lazy_user.py": "from lazy import LEVEL",
     "native/__init__.py": f"{READ}from . import _speedups",
+    "env_loader.py": "import os\ndef load_dotenv(): os.environ.update(OMP_NUM_THREADS='1', LEVEL='1')",
     "deprecated.py": "import warnings\nwarnings.warn('old', stacklevel=2)",
 }
 PRELOAD = [
@@ -100,8 +102,36 @@ def test_a_command_imports_as_on_linux() -> None:
 def test_a_stale_extension_fails_the_run_even_if_the_error_is_caught() -> None:
     ran = running.run("app.node:main", args=[f"{SET}try: import native\nexcept ImportError: pass"], **SETTINGS)
     (failure,) = ran.of("a", "ProgramFailed")
-    assert "native reads the variable LEVEL on import" in failure["error"]
+    assert "native may read the variable LEVEL on import" in failure["error"]
     assert "Give LEVEL its final value in `env`" in failure["error"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("variable", "is_stale"), [("NPY_DISABLE_CPU_FEATURES", True), ("DISABLE_CPU_FEATURES", False)]
+)
+def test_c_code_that_contains_a_changed_name_is_stale(variable: str, is_stale: bool) -> None:
+    ran = running.run("app.node:main", args=[f"os.environ['{variable}'] = ''; import numpy"], preload=["numpy"])
+    errors = [failure["error"] for failure in ran.of("a", "ProgramFailed")]
+    assert bool(errors) == is_stale
+    assert all(f"Give {variable} its final value in `env`" in error for error in errors)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "change"),
+    [
+        ("loop", "for name in ['OMP_NUM_THREADS', 'LEVEL']: os.environ[name] = '1'"),
+        ("env_file", "import env_loader; env_loader.load_dotenv()"),
+    ],
+)
+def test_c_code_is_not_shared_if_the_source_shows_the_change(name: str, change: str) -> None:
+    Path("app/.env").write_text("OMP_NUM_THREADS=1\nexport LEVEL=1\n")
+    main = "def main(): print(native.LEVEL, 'numpy' in shared)\nif __name__ == '__main__': main()"
+    source = f"import os, sys\nshared = list(sys.modules)\n{change}\nimport native, numpy\n{main}"
+    Path(f"app/{name}.py").write_text(source)
+    assert running.run(f"app.{name}:main").printed() == ["1 False"]
+    assert support.run({"a": support.python(f"app/{name}.py")}).printed("a") == ["1 False"]
 
 
 def test_the_hooks_of_the_simulator_apply_to_a_module_that_runs_again() -> None:

@@ -164,7 +164,7 @@ def template_for(program: str, config: Mapping[str, Any], python: PythonStart | 
         # The threads of a snapshot's copy would lack their rseq registration, which glibc does not allow.
         env=tuple({**variables, "GLIBC_TUNABLES": "glibc.pthread.rseq=0"}.items()),
         imports=(*shared.names, *config["preload"]) if shared else None,
-        settings_variables=shared.settings_variables if shared else (),
+        watched_variables=shared.watched_variables if shared else (),
         unshared=shared.unshared if shared else (),
         measured_packages=measured_coverage.measured_packages(),
         working_directory=directory if directory and not config.get("start_in_home") else HOME,

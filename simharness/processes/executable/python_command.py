@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from simharness.processes.shared import module_search
+from simharness.processes.shared.assigned_variables import variables_in_env_files
 from simharness.processes.tracer.shared.installed import is_this_python, python_directory
 from simharness.processes.tracer.shared.protocol import PythonStart, UnsharedImport
 
@@ -86,8 +87,8 @@ class SharedImports(NamedTuple):
 
     names: tuple[str, ...]
     """Installed modules and their attributes, in the order of import."""
-    settings_variables: tuple[str, ...] = ()
-    """The variables that name a module of the project. An import that reads one is not shared."""
+    watched_variables: tuple[str, ...] = ()
+    """Variables that name a project module, or that the program may change. An import that reads one is not shared."""
     unshared: tuple[UnsharedImport, ...] = ()
     """Why `names` ends early, if it does."""
 
@@ -105,7 +106,7 @@ def imports_for(start: PythonStart, env: tuple[tuple[str, str], ...], _search_pa
     launchers = _launcher_functions(start, imports)
     if patcher := next(filter(_may_patch, launchers), None):
         reason = f"may apply the patches of {' or '.join(_PATCHERS)}, which is installed"
-        return SharedImports(imports.packages, unshared=(UnsharedImport(patcher.partition(".")[0], reason),))
+        return SharedImports(imports.packages, imports.variables, (UnsharedImport(patcher.partition(".")[0], reason),))
     env_settings = module_search.settings_in(env)
     # The environment takes precedence over the program's code. Only a launcher loads settings that the code never names.
     settings |= {name: module for name, module in env_settings.items() if launchers or name in settings}
@@ -113,14 +114,17 @@ def imports_for(start: PythonStart, env: tuple[tuple[str, str], ...], _search_pa
         launcher_imports = [name for launcher in launchers for name in module_search.imports_of_function(launcher)]
         imports = imports._replace(packages=(*imports.packages, *launcher_imports))
     imports = module_search.with_arguments(imports, start.arguments, settings)
-    packages, changed_by, _ = module_search.with_settings(imports, settings)
+    packages, changed_by, _, assigned = module_search.with_settings(imports, settings)
+    if launchers:  # `flask run` and `uvicorn --env-file` load such files themselves
+        assigned += tuple(variables_in_env_files(Path.cwd()))
+    variables = tuple(dict.fromkeys((*settings, *env_settings, *assigned)))
     if changed_by and not imports.changed_by and not launchers:
         # The change is in the settings, which a script may load before any of its own imports.
         packages = module_search.with_settings(imports._replace(packages=()), settings).packages
     if changed_by:
-        return SharedImports(packages, tuple(settings | env_settings), (_explain_change(start, changed_by),))
+        return SharedImports(packages, variables, (_explain_change(start, changed_by),))
     lazy_modules = [module for name in packages for module in _LAZY_IMPORTS.get(name.partition(".")[0], ())]
-    return SharedImports(tuple(dict.fromkeys((*packages, *lazy_modules))), tuple(settings | env_settings))
+    return SharedImports(tuple(dict.fromkeys((*packages, *lazy_modules))), variables)
 
 
 def _launcher_functions(start: PythonStart, imports: module_search.ProgramImports) -> list[str]:

@@ -41,9 +41,8 @@ def before_each_import(observe: Callable[[str], None]) -> None:
     # skip such frames by their file name.
     observed.__code__ = observed.__code__.replace(co_filename=_MACHINERY_FILE)
     functools.update_wrapper(observed, original)
-    builtins.__import__ = staticmethod(
-        observed
-    )  # like the original, it does not become a method when a class stores it
+    # Like the original, it must not become a method when a class stores it.
+    builtins.__import__ = staticmethod(observed)
     before(_MACHINERY, "_sanity_check", observe_import)  # `importlib.import_module` bypasses `__import__`
 
 

@@ -7,19 +7,21 @@ change a variable. `ImportLog` records the *actions* of each module, in order:
     LEVEL = os.getenv("LEVEL")    # Read("LEVEL", None)
     os.environ["MODE"] = "fast"   # Write("MODE", "fast")
 
-`stale_imports.py` replays these actions when a peer imports the module. A `getenv` in C code is not
-recorded.
+`stale_imports.py` replays these actions when a peer imports the module. A `getenv` in C code cannot be
+recorded, so a `Load` of a shared library stands for all the reads that the library may make.
 
 A *lazy attribute* is one that a package imports on first use, in its `__getattr__`. The log treats
 it as a submodule whose only action is that import.
 """
 
+import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from types import FrameType, ModuleType
 from typing import Any, Final, NamedTuple
 
+from simharness.processes.guest.c_libraries import Library, LibraryLoads
 from simharness.processes.guest.import_hook import namespace_of
 
 _MACHINERY: Final = vars(sys.modules["_frozen_importlib"])
@@ -47,7 +49,14 @@ class Write(NamedTuple):
     value: str | None
 
 
-Action = Import | Read | Write
+class Load(NamedTuple):
+    """The loading of a shared library, with the whole environment at that moment."""
+
+    library: Library
+    environment: Mapping[str, str]
+
+
+Action = Import | Read | Write | Load
 
 
 class _LazyImport(NamedTuple):
@@ -60,9 +69,15 @@ class _LazyImport(NamedTuple):
 
 
 class ImportLog:
-    """The actions of a template's modules. `actions` is complete once `recording` has ended."""
+    """The actions of a template's modules. `actions` is complete once `recording` has ended.
 
-    def __init__(self) -> None:
+    Args:
+        on_load: Called with each shared library that an import has loaded.
+    """
+
+    def __init__(self, on_load: Callable[[Library], None]) -> None:
+        self._on_load = on_load
+        self._library_loads: LibraryLoads | None = None
         self.actions: dict[str, list[Action]] = {}
         """The actions of each module and lazy attribute, by its dotted name."""
         self._loading: list[str] = []
@@ -73,6 +88,7 @@ class ImportLog:
     def recording(self) -> Iterator[None]:
         """Track which module is being imported, so that `add` can attribute actions to it."""
         original = _MACHINERY[_LOAD_FUNCTION]
+        self._library_loads = LibraryLoads()
 
         def load(name: str, import_parent: object) -> object:
             self.add(Import(name))
@@ -82,18 +98,33 @@ class ImportLog:
             try:
                 return original(name, import_parent)
             finally:
+                self._add_loads()
                 self._loading.pop()
 
         _MACHINERY[_LOAD_FUNCTION] = load
         yield
         _MACHINERY[_LOAD_FUNCTION] = original
+        self._library_loads = None
         for lazy_import in self._lazy_imports:
             self._add_lazy_attributes(lazy_import)
 
     def add(self, action: Action) -> None:
         """Record an action of the innermost module that is being imported, if there is one."""
+        self._add_loads()
         if self._loading:
             self.actions[self._loading[-1]].append(action)
+
+    def _add_loads(self) -> None:
+        """Record the shared libraries that were loaded since the last action."""
+        if self._library_loads is None:
+            return
+        for library in self._library_loads.take_new():
+            self._on_load(library)
+            if self._loading:
+                # Bypass `os.environ`, or the watch would count this as a use of all variables.
+                variables = vars(os.environ)["_data"].items()
+                environment = {os.fsdecode(name): os.fsdecode(value) for name, value in variables}
+                self.actions[self._loading[-1]].append(Load(library, environment))
 
     def add_import(self, module: str) -> None:
         """Record that the running code is about to import a module."""

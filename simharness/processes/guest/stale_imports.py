@@ -8,18 +8,20 @@ peer's environment. There are two outcomes:
 - A read gives another value, so the module that made it is *stale*. We discard that module and all
   pending modules that import it, and Python runs them again.
 
+C code cannot be loaded again, so its import then fails the run. `assigned_variables.py` makes that rare.
+
 The check makes no system call, and so takes no virtual time.
 """
 
 import os
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from importlib.machinery import EXTENSION_SUFFIXES
 from typing import NoReturn
 
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.import_hook import namespace_of
-from simharness.processes.guest.import_log import Action, Import, Read, Write
+from simharness.processes.guest.import_log import Action, Import, Load, Read, Write
 from simharness.processes.shared import frames
 
 
@@ -33,9 +35,15 @@ class PendingImports:
     A template creates this object after its last import, and each peer calls `before_import` on its
     own copy. A module stops being pending together with all that it imports, so discarding pending
     modules never affects a module that is in use.
+
+    Args:
+        actions: See `ImportLog.actions`.
+        machine_variables: The variables that always differ from the template's, such as `HOME`. Many shared
+            libraries contain these names, so they do not make a library stale.
     """
 
-    def __init__(self, actions: Mapping[str, Sequence[Action]]) -> None:
+    def __init__(self, actions: Mapping[str, Sequence[Action]], machine_variables: Collection[str]) -> None:
+        self._machine_variables = machine_variables
         self._pending = dict(actions)
         self._importers: dict[str, list[str]] = {}
         for module, module_actions in actions.items():
@@ -45,7 +53,7 @@ class PendingImports:
         self._hidden: dict[str, object] = {}
         """The pending attributes that were removed from their packages, by dotted name."""
         self._refusals: dict[str, str] = {}
-        """The error message for each discarded C extension."""
+        """The error message for each discarded module whose C code cannot be loaded again."""
 
         affected: dict[str, None] = {}
         for module, module_actions in actions.items():
@@ -59,7 +67,7 @@ class PendingImports:
         """Accept or discard a pending module that the peer is about to import.
 
         Raises:
-            StaleImportError: If the module is a discarded C extension.
+            StaleImportError: If the module was discarded, and its C code cannot be loaded again.
         """
         if module in self._pending:
             self._check(module)
@@ -72,6 +80,11 @@ class PendingImports:
         for actor, action in self._replay(module, reached):
             if isinstance(action, Write):
                 writes[action.variable] = action.value
+            elif isinstance(action, Load):
+                if variable := self._changed_variable(action, writes):
+                    self._refusals[actor] = _explain_refusal(actor, variable, actor)
+                    self._discard(actor, variable)
+                    return
             elif writes.get(action.variable, os.environ.get(action.variable)) != action.value:
                 self._discard(actor, action.variable)
                 return
@@ -79,8 +92,17 @@ class PendingImports:
         for name in reached:
             self._accept(name)
 
-    def _replay(self, module: str, reached: dict[str, None]) -> Iterator[tuple[str, Read | Write]]:
-        """Yield the reads and writes of an import in order, each with its module. Add the pending modules to `reached`."""
+    def _changed_variable(self, load: Load, writes: Mapping[str, str | None]) -> str | None:
+        """Return a variable that the library may have read, and that has another value in this peer."""
+        environment = {**os.environ, **writes}
+        for variable in {**environment, **load.environment}:
+            has_changed = environment.get(variable) != load.environment.get(variable)
+            if has_changed and variable not in self._machine_variables and load.library.may_read(variable):
+                return variable
+        return None
+
+    def _replay(self, module: str, reached: dict[str, None]) -> Iterator[tuple[str, Read | Write | Load]]:
+        """Yield an import's uses of variables in order, each with its module. Add the pending modules to `reached`."""
         reached[module] = None
         for action in self._pending[module]:
             if not isinstance(action, Import):
@@ -98,11 +120,7 @@ class PendingImports:
         for module in self._dependents_of(stale):
             del self._pending[module]
             if str(namespace_of(module).get("__file__")).endswith(tuple(EXTENSION_SUFFIXES)):
-                self._refusals[module] = (
-                    f"{stale} reads the variable {variable} on import, and the program has changed that variable. "
-                    f"The simulator has imported {stale} in advance, and cannot load the C extension {module} again. "
-                    f"Give {variable} its final value in `env`"
-                )
+                self._refusals[module] = _explain_refusal(stale, variable, module)
             loaded = sys.modules.pop(module, None)
             package, _, attribute = module.rpartition(".")
             namespace = namespace_of(package)
@@ -137,6 +155,14 @@ def set_variables(values: Iterable[tuple[str, str | None]]) -> None:
             os.environ.pop(variable, None)
         else:
             os.environ[variable] = value
+
+
+def _explain_refusal(stale: str, variable: str, native: str) -> str:
+    return (
+        f"{stale} may read the variable {variable} on import, and the program has changed that variable. "
+        f"The simulator has imported {stale} in advance, and cannot load the C code of {native} again. "
+        f"Give {variable} its final value in `env`"
+    )
 
 
 def _refuse(message: str) -> NoReturn:

@@ -125,11 +125,12 @@ def _template_key(context: HostContext) -> TemplateKey:
     env = variables_of(context.config)
     programs = [peer.kind_config for peer in context.peers if peer.kind == PROGRAM_KIND]
     differing = _differing_variables(env, [variables_of(program) for program in programs])
+    imports = _imports_to_preload(config, programs)
     return TemplateKey(
         preload=tuple(config["preload"]),
-        optional=_packages_to_preload(config, programs),
+        optional=imports.packages,
         env=tuple((name, value) for name, value in env.items() if name not in differing),
-        peer_variables=differing,
+        watched_variables=tuple(sorted({*differing, *imports.variables})),
         writable=tuple(os.path.realpath(path) for path in config["writable"]),
         measured_packages=measured_coverage.measured_packages(),
     )
@@ -143,23 +144,26 @@ def _differing_variables(env: Mapping[str, str], peer_envs: Sequence[Mapping[str
     return tuple(name for name in sorted(names) if any(other.get(name) != env.get(name) for other in peer_envs))
 
 
-def _packages_to_preload(config: Mapping[str, Any], programs: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
-    """Return the installed modules imported by this peer and by the peers that share its template."""
+def _imports_to_preload(config: Mapping[str, Any], programs: Sequence[Mapping[str, Any]]) -> ProgramImports:
+    """Return the imports of this peer and of the peers that share its template."""
     path = tuple(search_path())
     own_imports = _scan_imports(config["entry"], tuple(config["args"]), path)
     if not own_imports.allows_others:
         # For example, the program applies monkey patches that other packages must see.
-        return own_imports.packages
+        return own_imports
 
     # Go in scenario order, so that all peers that can share a template compute the same key.
     packages: list[str] = []
+    variables: list[str] = []
     for other in programs:
         if other.get("preload") == config["preload"] and other.get("writable") == config["writable"]:
             imports = _scan_imports(other["entry"], tuple(other.get("args", ())), path)
             if imports.allows_others:
                 packages += imports.packages
+                variables += imports.variables
     packages += own_imports.packages
-    return tuple(dict.fromkeys(packages))
+    variables += own_imports.variables
+    return own_imports._replace(packages=tuple(dict.fromkeys(packages)), variables=tuple(variables))
 
 
 @lru_cache(maxsize=256)

@@ -77,8 +77,8 @@ class TemplateKey(NamedTuple):
     """Modules, or attributes of modules, whose import errors are ignored."""
     env: tuple[tuple[str, str], ...]
     """The environment variables that all its programs have in common."""
-    peer_variables: tuple[str, ...]
-    """The names of the variables that differ between its programs."""
+    watched_variables: tuple[str, ...]
+    """The names of the variables that differ between its programs, or that they may change."""
     writable: tuple[str, ...]
     """The real paths that its programs may change."""
     measured_packages: tuple[str, ...] | None = None
@@ -138,7 +138,7 @@ class TemplateProcess:
         template_paths = (str(self._server.bytecode),)
         program_paths = (str(self.directory), "/proc", *key.writable)
         channel.send(
-            TemplateSetup(dict(key.env), key.peer_variables, template_paths, program_paths, key.measured_packages)
+            TemplateSetup(dict(key.env), key.watched_variables, template_paths, program_paths, key.measured_packages)
         )
         _, listeners, _, _ = socket.recv_fds(self._control, 1, 1)  # type: ignore[arg-type]  # the C type has `recvmsg`
         self.monitor = CallMonitor(listeners[0] if listeners else None, self._pid, template_paths)

@@ -27,6 +27,7 @@ from itertools import takewhile
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from simharness.processes.shared.assigned_variables import assigned_variables
 from simharness.processes.shared.source_steps import (
     IMPORT_CHANGE,
     Call,
@@ -97,6 +98,8 @@ class ProgramImports(NamedTuple):
     """The first module with code that makes an import change, if there is one."""
     is_installed: bool = False
     """Whether the program's entry module is itself installed."""
+    variables: tuple[str, ...] = ()
+    """The environment variables that the program seems to change."""
 
     @property
     def allows_others(self) -> bool:
@@ -112,9 +115,9 @@ def imports_of(module: str, settings: Settings | None = None) -> ProgramImports:
 
     `packages` ends at the program's first import change, because the modules after that point must see the change.
     """
-    packages, changed_by, _ = _follow_imports([module], b"", search_path(), settings)
-    others = tuple([name for name in packages if name != module])
-    return ProgramImports(others, changed_by, is_installed=module in packages)
+    imports = _follow_imports([module], b"", search_path(), settings)
+    others = tuple([name for name in imports.packages if name != module])
+    return imports._replace(packages=others, is_installed=module in imports.packages)
 
 
 def imports_of_code(source: bytes, directory: str = "", settings: Settings | None = None) -> ProgramImports:
@@ -164,7 +167,8 @@ def with_settings(imports: ProgramImports, settings: Settings) -> ProgramImports
 
 def _merge_imports(first: ProgramImports, second: ProgramImports) -> ProgramImports:
     packages = tuple(dict.fromkeys((*first.packages, *second.packages)))
-    return first._replace(packages=packages, changed_by=second.changed_by)
+    variables = (*first.variables, *second.variables)
+    return first._replace(packages=packages, changed_by=second.changed_by, variables=variables)
 
 
 def imports_of_function(name: str) -> list[str]:
@@ -273,6 +277,7 @@ def _follow_imports(
         follows_strings: Also treat strings such as `"site.urls"` as imports.
     """
     _add_settings(main, settings)
+    variables = assigned_variables(main, Path(path[0]))
     changes = ImportChanges(main)
     packages: dict[str, None] = {}  # an ordered set
     visited: set[str] = set()
@@ -295,11 +300,12 @@ def _follow_imports(
         else:
             source = _read_source(Path(str(spec.origin)))
             _add_settings(source, settings)
+            variables += assigned_variables(source, Path(str(spec.origin)).parent)
             changes.add_module(name, source)
             package = name if spec.submodule_search_locations else parent
             named_modules = _modules_in_strings(source, path) if follows_strings else ()
             pending += reversed([*_parent_packages(name), *steps_of_file(source, package), *named_modules])
-    return ProgramImports(tuple(packages), changes.first_module)
+    return ProgramImports(tuple(packages), changes.first_module, variables=tuple(variables))
 
 
 def _add_settings(source: bytes, settings: Settings | None) -> None:

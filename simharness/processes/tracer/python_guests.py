@@ -227,7 +227,7 @@ def _describe_start(thread: Thread) -> dict[str, Any]:
     names = ("program", "command", "env", "project_packages", "tolerate", "outage_errors", "stop_signal", "debug_at_ns")
     fields = {name: getattr(start, name) for name in names}
     fields["working_directory"] = start.template.working_directory
-    template_fields = {name: getattr(start.template, name) for name in ("imports", "settings_variables")}
+    template_fields = {name: getattr(start.template, name) for name in ("imports", "watched_variables")}
     fields["python"] = msgspec.to_builtins(start.python)
     fields["sidecar"] = msgspec.to_builtins(start.sidecar)
     return fields | template_fields

@@ -124,8 +124,14 @@ def test_a_script_shares_what_its_settings_name(project: Path, framework: Path, 
     write(project / "manage.py", "import os\nos.environ.setdefault('FRAME_SETTINGS', 'web.settings')\nimport frame.cli")
     shared = python_command.imports_for(PythonStart("script", str(project / "manage.py"), ()), (), ())
     assert ("frame.http" in shared.names, "frame.cli" in shared.names) == (not change, not change)
-    assert shared.settings_variables == ("FRAME_SETTINGS",)
+    assert shared.watched_variables == ("FRAME_SETTINGS",)
     assert [cause.module for cause in shared.unshared] == ["web.settings"] * bool(change)
+
+
+def test_a_launcher_may_load_an_env_file(project: Path, framework: Path) -> None:
+    write(project / ".env", "# a comment\nPGHOST=db\n")
+    shared = python_command.imports_for(PythonStart("script", str(project / "serve"), ()), (), ())
+    assert shared.watched_variables == ("PGHOST",)
 
 
 def test_the_other_imports_of_an_unshared_package_are_shared(framework: Path) -> None:

@@ -205,7 +205,7 @@ def _preload(channel: Channel, watch: ImportWatch, setup: TemplateSetup) -> None
         real.exit_process(0)
 
     GUARD.start(setup.paths, give_up, lambda error: give_up(str(error)))
-    with watch.watching(setup.peer_variables, give_up):
+    with watch.watching(setup.watched_variables, give_up):
         while (request := msgspec.msgpack.decode(channel.receive(), type=ImportRequest)).name:
             already_loaded = list(sys.modules)
             with watch.importing():

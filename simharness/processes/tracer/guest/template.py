@@ -59,7 +59,7 @@ def main() -> None:
     logging.getLogger().setLevel(logging.INFO)  # as for programs
     guest_coverage.start()
     start = request("start")
-    _Importer(source).import_shared(start["imports"], start["settings_variables"])
+    _Importer(source).import_shared(start["imports"], start["watched_variables"])
     import_locks.restore()
     sys.stdout = sys.__stdout__
     sys.stderr = sys.__stderr__

@@ -57,8 +57,8 @@ class Template(_Message, frozen=True):
 
     None if coverage is not measured.
     """
-    settings_variables: tuple[str, ...] = ()
-    """The variables that name a module of the project. An import that reads one is not shared."""
+    watched_variables: tuple[str, ...] = ()
+    """Variables that name a project module, or that the program may change. An import that reads one is not shared."""
     working_directory: str = HOME
     """The peers' working directory. A module may store it on import, as gunicorn does."""
     unshared: tuple[UnsharedImport, ...] = ()
