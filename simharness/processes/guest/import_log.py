@@ -1,0 +1,159 @@
+"""Record what each shared import does with environment variables.
+
+A template imports modules before the program runs (`sharing.py`), and so before the program can
+change a variable. `ImportLog` records the *actions* of each module, in order:
+
+    import os                     # Import("os")
+    LEVEL = os.getenv("LEVEL")    # Read("LEVEL", None)
+    os.environ["MODE"] = "fast"   # Write("MODE", "fast")
+
+`stale_imports.py` replays these actions when a peer imports the module. A `getenv` in C code cannot be
+recorded, so a `Load` of a shared library stands for all the reads that the library may make.
+
+A *lazy attribute* is one that a package imports on first use, in its `__getattr__`. The log treats
+it as a submodule whose only action is that import.
+"""
+
+import os
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from types import FrameType, ModuleType
+from typing import Any, Final, NamedTuple
+
+from simharness.processes.guest.c_libraries import Library, LibraryLoads
+from simharness.processes.guest.import_hook import namespace_of
+
+_MACHINERY: Final = vars(sys.modules["_frozen_importlib"])
+_LOAD_FUNCTION: Final = "_find_and_load_unlocked"
+"""Python calls this function for each module that is not loaded yet, even if C code imports it."""
+
+
+class Import(NamedTuple):
+    """An import of another module, which may have been loaded already."""
+
+    module: str
+
+
+class Read(NamedTuple):
+    """A read of a variable. The value of an absent variable is None."""
+
+    variable: str
+    value: str | None
+
+
+class Write(NamedTuple):
+    """A change of a variable. The value of a deleted variable is None."""
+
+    variable: str
+    value: str | None
+
+
+class Load(NamedTuple):
+    """The loading of a shared library, with the whole environment at that moment."""
+
+    library: Library
+    environment: Mapping[str, str]
+
+
+Action = Import | Read | Write | Load
+
+
+class _LazyImport(NamedTuple):
+    """An import by the `__getattr__` of a package."""
+
+    package: str
+    attribute: str
+    module: str
+    earlier_attributes: frozenset[str]
+
+
+class ImportLog:
+    """The actions of a template's modules. `actions` is complete once `recording` has ended.
+
+    Args:
+        on_load: Called with each shared library that an import has loaded.
+    """
+
+    def __init__(self, on_load: Callable[[Library], None]) -> None:
+        self._on_load = on_load
+        self._library_loads: LibraryLoads | None = None
+        self.actions: dict[str, list[Action]] = {}
+        """The actions of each module and lazy attribute, by its dotted name."""
+        self._loading: list[str] = []
+        """The modules that are being imported, outermost first."""
+        self._lazy_imports: list[_LazyImport] = []
+
+    @contextmanager
+    def recording(self) -> Iterator[None]:
+        """Track which module is being imported, so that `add` can attribute actions to it."""
+        original = _MACHINERY[_LOAD_FUNCTION]
+        self._library_loads = LibraryLoads()
+
+        def load(name: str, import_parent: object) -> object:
+            self.add(Import(name))
+            parent = name.rpartition(".")[0]
+            self.actions.setdefault(name, [Import(parent)] if parent else [])
+            self._loading.append(name)
+            try:
+                return original(name, import_parent)
+            finally:
+                self._add_loads()
+                self._loading.pop()
+
+        _MACHINERY[_LOAD_FUNCTION] = load
+        yield
+        _MACHINERY[_LOAD_FUNCTION] = original
+        self._library_loads = None
+        for lazy_import in self._lazy_imports:
+            self._add_lazy_attributes(lazy_import)
+
+    def add(self, action: Action) -> None:
+        """Record an action of the innermost module that is being imported, if there is one."""
+        self._add_loads()
+        if self._loading:
+            self.actions[self._loading[-1]].append(action)
+
+    def _add_loads(self) -> None:
+        """Record the shared libraries that were loaded since the last action."""
+        if self._library_loads is None:
+            return
+        for library in self._library_loads.take_new():
+            self._on_load(library)
+            if self._loading:
+                # Bypass `os.environ`, or the watch would count this as a use of all variables.
+                variables = vars(os.environ)["_data"].items()
+                environment = {os.fsdecode(name): os.fsdecode(value) for name, value in variables}
+                self.actions[self._loading[-1]].append(Load(library, environment))
+
+    def add_import(self, module: str) -> None:
+        """Record that the running code is about to import a module."""
+        self.add(Import(module))
+        frame: FrameType | None = sys._getframe()
+        while frame is not None and frame.f_code.co_name != "<module>":
+            if frame.f_code.co_name == "__getattr__":
+                self._note_lazy_import(frame, module)
+            frame = frame.f_back
+
+    def _note_lazy_import(self, frame: FrameType, module: str) -> None:
+        """Remember an import by a running `__getattr__`, if that belongs to a module."""
+        code = frame.f_code
+        namespace: dict[str, Any]
+        match [frame.f_locals.get(name) for name in code.co_varnames[: code.co_argcount]]:
+            case [str(attribute)] if code.co_qualname == "__getattr__":
+                namespace = frame.f_globals
+            case [ModuleType() as package, str(attribute)]:
+                namespace = vars(package)
+            case _:
+                return
+        self._lazy_imports.append(_LazyImport(namespace.get("__name__", ""), attribute, module, frozenset(namespace)))
+
+    def _add_lazy_attributes(self, lazy_import: _LazyImport) -> None:
+        """Give actions to the attributes that a package has cached. It may cache more than the requested attribute."""
+        source = namespace_of(lazy_import.module)
+        for attribute, value in namespace_of(lazy_import.package).items():
+            is_copied = attribute in source and source[attribute] is value
+            is_cached = attribute == lazy_import.attribute or is_copied
+            if is_cached and attribute not in lazy_import.earlier_attributes:
+                name = f"{lazy_import.package}.{attribute}"
+                self.actions.setdefault(name, [Import(lazy_import.package)]).append(Import(lazy_import.module))
