@@ -177,6 +177,7 @@ class ExecutableHost(ProcessHost):
             is_rebooted=self._is_rebooted,
             power_cut=None if cut is None else (cut.kept_ppm, cut.rng.u64()),
             traces_calls=self._traces_calls,
+            records_origins=self.records_origins,
             debug_at_ns=self._debug_at_ns(),
             forwarded_ports=self._context.config.get("forwarded_ports", {}),
         )

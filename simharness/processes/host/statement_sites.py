@@ -11,6 +11,7 @@ from typing import Final
 from simharness.processes.protocols.sql import Transaction
 from simharness.processes.shared.process_protocol import Statement
 from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
+from simharness.simulator.process_formats.origins import StatementOrigin
 
 _TAKES_WRITE_LOCK: Final = re.compile(r"BEGIN (IMMEDIATE|EXCLUSIVE)\b", re.IGNORECASE)
 
@@ -28,7 +29,7 @@ class StatementSites:
         self._transactions: dict[int, Transaction] = {}
         """The current transaction, by connection number. A COMMIT's effect depends on what preceded it."""
 
-    def interaction_of(self, statement: Statement, instance: int) -> Interaction:
+    def interaction_of(self, statement: Statement, instance: int, origin: StatementOrigin | None = None) -> Interaction:
         """Describe a statement. Call this once per statement, in order. `instance` counts the peer's starts."""
         key = (instance, statement.process, statement.connection)
         connection = self._connection_numbers.setdefault(key, len(self._connection_numbers) + 1)
@@ -56,4 +57,5 @@ class StatementSites:
             text=statement.text,
             tables=intent.tables,
             is_uncommitted=intent.is_uncommitted and statement.is_in_transaction,
+            origin=origin,
         )

@@ -17,6 +17,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from simharness.processes.host.packets import MarkedWire
 from simharness.processes.net.names import ADDRESS_LENGTH
 from simharness.processes.net.segments import ACK, FIN, PSH, RST, SYN, Segment, unwrap
 from simharness.processes.net.segments import decode as decode_packet
@@ -33,6 +34,7 @@ from simharness.processes.protocols.payloads import (
 from simharness.processes.protocols.registry import PROTOCOLS, protocol_of
 from simharness.simulator.engine.call_trace import Message, Reading, Request
 from simharness.simulator.process_formats.interactions import RequestEffect
+from simharness.simulator.process_formats.origins import StatementOrigin
 
 _FLAG_TEXTS: Final = {RST: "resets the connection", SYN: "opens the connection", FIN: "closes the connection"}
 
@@ -51,6 +53,13 @@ class _Arrival(NamedTuple):
 
     end: int
     at_ns: int
+
+
+class _OriginMark(NamedTuple):
+    """The data from the offset `start` up to the next mark has this origin."""
+
+    start: int
+    origin: StatementOrigin | None
 
 
 class _Description(NamedTuple):
@@ -74,9 +83,10 @@ class _Stream:
         """Whether data outside of `frames` is shown only by its size, because it may hold credentials."""
         self.decoders = DECODERS if custom_decoder is None else (custom_decoder, *DECODERS)
         self._segments: list[_DataSegment] = []
-        # These three lists are sorted by offset, for bisection.
+        # These four lists are sorted by offset, for bisection.
         self._first_transmissions: list[_DataSegment] = []
         self._arrivals = [_Arrival(end=0, at_ns=0)]
+        self._origin_marks = [_OriginMark(start=0, origin=None)]
         self._write_ends = [0]
         """The offsets at which a write of the sender ended (PSH), or a large segment of a bulk transfer."""
 
@@ -93,6 +103,19 @@ class _Stream:
         self.data[start:end] = segment.data
         if end > self._write_ends[-1] and (segment.flags & PSH or len(segment.data) > ETHERNET_DATA):
             self._write_ends.append(end)
+
+    def add_origins(self, wire: MarkedWire) -> None:
+        """Add the origins that came with a packet."""
+        for sequence, origin in wire.origins:
+            start = unwrap(sequence - (self.start or 0), len(self.data))
+            # The copy of a duplicated packet has the same marks.
+            if start >= self._origin_marks[-1].start:
+                self._origin_marks.append(_OriginMark(start, origin))
+
+    def origin_of(self, frame: PayloadFrame) -> StatementOrigin | None:
+        """Return the origin of a frame's first byte."""
+        index = bisect_right(self._origin_marks, frame.start, key=lambda mark: mark.start)
+        return self._origin_marks[index - 1].origin
 
     def acknowledge(self, number: int, at_ns: int) -> None:
         """Note an acknowledgement of the other side."""
@@ -169,9 +192,12 @@ class _Stream:
 class _Connection:
     """A TCP connection. `opening` is its SYN, and `sent` and `received` are seen from the client."""
 
-    def __init__(self, number: int, opening: Message, port: int, custom_decoders: Mapping[str, Decoder]) -> None:
+    def __init__(
+        self, number: int, opening: Message, client_port: int, port: int, custom_decoders: Mapping[str, Decoder]
+    ) -> None:
         self.number = number
         self.opening = opening
+        self.client_port = client_port
         self.address = (opening.target, port)
         self.sent = _Stream(custom_decoders.get(opening.source))
         self.received = _Stream(custom_decoders.get(opening.target))
@@ -194,6 +220,8 @@ class _Connection:
         if segment.flags & ACK:
             # This includes resets: a process may read a request and die before it sends anything else.
             reverse_stream.acknowledge(segment.acknowledgement, message.sent_at_ns)
+        if isinstance(message.wire, MarkedWire):
+            stream.add_origins(message.wire)
         if segment.data:
             stream.add(message, segment)
 
@@ -242,6 +270,8 @@ class _Connection:
             touches=exchange.touches,
             keeps_locks=exchange.keeps_locks,
             connection=self.number,
+            client_port=self.client_port,
+            origin=stream.origin_of(frame),
         )
 
     def failed_attempt(self) -> tuple[Request, ...]:
@@ -323,7 +353,8 @@ def _connections(messages: Iterable[Message], custom_decoders: Mapping[str, Deco
         is_opening = packet.flags & (SYN | ACK) == SYN
         # A retransmitted SYN has the same sequence number. A different number means that the port was reused.
         if is_opening and (ends not in current or current[ends].sent.start != packet.sequence + 1):
-            connections.append(_Connection(len(connections) + 1, message, packet.target_port, custom_decoders))
+            number = len(connections) + 1
+            connections.append(_Connection(number, message, packet.source_port, packet.target_port, custom_decoders))
             current[ends] = connections[-1]
         if connection := current.get(ends) or current.get((ends[1], ends[0])):
             is_closing = bool(packet.flags & (FIN | RST))

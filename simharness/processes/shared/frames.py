@@ -27,8 +27,8 @@ _STDLIB_PREFIXES: Final = (f"{Path(os.__file__).parent}/", "<")
 """File name prefixes of the standard library. Generated code, such as that from `dataclasses`, counts too."""
 COMMAND_CODE: Final = "<command>"
 """Our file name for `python -c` code. Python's name, `<string>`, would be mistaken for generated code."""
-_SCRIPTS_DIRECTORY: Final = f"{sys.prefix}/bin/"
-_SQL_LIBRARIES: Final = (
+SCRIPTS_DIRECTORY: Final = f"{sys.prefix}/bin/"
+SQL_LIBRARIES: Final = (
     *("sqlalchemy", "django.db", "peewee", "tortoise"),
     *("psycopg", "psycopg2", "asyncpg", "pg8000", "pymysql", "MySQLdb", "aiomysql", "aiosqlite"),
 )
@@ -120,7 +120,7 @@ def failing_line(stack: Sequence[SourceLine]) -> SourceLine:
         line
         for line in stack
         if line.origin < CodeOrigin.STANDARD_LIBRARY
-        and not line.file.startswith(_SCRIPTS_DIRECTORY)
+        and not line.file.startswith(SCRIPTS_DIRECTORY)
         and not _is_in_sql_library(line)
     ]
     return nearest(specific or stack)
@@ -128,9 +128,9 @@ def failing_line(stack: Sequence[SourceLine]) -> SourceLine:
 
 def _is_in_sql_library(line: SourceLine) -> bool:
     if (module := installed_module(line.file)) is not None:
-        return not line.is_own and is_in_packages(module, _SQL_LIBRARIES)
+        return not line.is_own and is_in_packages(module, SQL_LIBRARIES)
     # Cython records paths relative to its build directory, such as `asyncpg/protocol/protocol.pyx`.
-    return not line.file.startswith("/") and any(part in _SQL_LIBRARIES for part in line.file.split("/"))
+    return not line.file.startswith("/") and any(part in SQL_LIBRARIES for part in line.file.split("/"))
 
 
 def frames_of(innermost: FrameType) -> list[FrameType]:

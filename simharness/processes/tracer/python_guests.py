@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from simharness.processes.shared.debugger_protocol import DebuggerAction, DebuggerAnswer, DebuggerRequest
-from simharness.processes.shared.process_protocol import Statement
+from simharness.processes.shared.process_protocol import RawOrigin, Statement
 from simharness.processes.tracer.calls import signals
 from simharness.processes.tracer.calls.action import DONE_FREE
 from simharness.processes.tracer.calls.handler import HandlerResult, handles
@@ -45,6 +45,8 @@ _FREE_REQUESTS: Final = (
     "look_for",
     "random_state",
     "now_ns",
+    "origin_at_descriptor",
+    "origin_at_ports",
 )
 """Requests that take no virtual time, so that watching a program does not change its timing."""
 
@@ -94,6 +96,8 @@ class PythonGuests:
             self.inspections.thread_states,
             self.inspections.has_timers,
             self.inspections.inspected,
+            self._machine.origin_marks.origin_at_descriptor,
+            self._machine.origin_marks.origin_at_ports,
             self._machine.captured_output.capture_pipe,
             self._machine.captured_output.release_pipe,
             outcome.detach_sidecar,
@@ -148,11 +152,13 @@ class PythonGuests:
         is_finding = self.inspections.may_use_closed_log(thread)
         self._machine.log.record(kind, fields, even_if_closed=even_if_closed or is_finding)
 
-    def statement(self, thread: Thread, connection: int, text: str, is_in_transaction: bool) -> int:
+    def statement(
+        self, thread: Thread, connection: int, text: str, is_in_transaction: bool, origin: list[Any] | None
+    ) -> int:
         """Request: announce an SQLite statement. Return how long to sleep before asking again, or 0."""
-        return self._machine.statements.wait_ns(
-            thread, Statement(thread.process.id, connection, text, is_in_transaction)
-        )
+        raw_origin = None if origin is None else msgspec.convert(origin, RawOrigin)
+        statement = Statement(thread.process.id, connection, text, is_in_transaction, raw_origin)
+        return self._machine.statements.wait_ns(thread, statement)
 
     def mute(self, thread: Thread, is_muted: bool) -> bool:
         """Request: set `Thread.is_muted`, and return its old value."""
@@ -226,6 +232,7 @@ def _describe_start(thread: Thread) -> dict[str, Any]:
     start = thread.machine.start
     names = ("program", "command", "env", "project_packages", "tolerate", "outage_errors", "stop_signal", "debug_at_ns")
     fields = {name: getattr(start, name) for name in names}
+    fields["records_origins"] = start.records_origins
     fields["working_directory"] = start.template.working_directory
     template_fields = {name: getattr(start.template, name) for name in ("imports", "settings_variables")}
     fields["python"] = msgspec.to_builtins(start.python)

@@ -14,6 +14,8 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from simharness.simulator.process_formats.origins import StatementOrigin
+
 INTERACTION: Final = "ProgramInteraction"
 """The kind of the event that `Interaction.as_event` builds."""
 AT_STATEMENT: Final = "a statement of SQLite"
@@ -123,6 +125,8 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
     """The tables that an SQL statement names."""
     is_uncommitted: bool = False
     """Whether an SQL statement runs inside a transaction that it does not end."""
+    origin: StatementOrigin | None = None
+    """The code that runs a statement of SQLite. For other requests, see `Request.origin`."""
 
     @property
     def client(self) -> str:
@@ -133,7 +137,7 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
         """Return the event that records this interaction. `interaction_of` is the inverse."""
         event: dict[str, Any] = msgspec.to_builtins(self)
         del event["effect"]
-        for name in ("parents", "text", "tables", "is_uncommitted"):
+        for name in ("parents", "text", "tables", "is_uncommitted", "origin"):
             if value := event.pop(name):
                 event[name] = list(value) if isinstance(value, tuple) else value
         return {**event, **_EVENT_FIELDS[self.effect]}

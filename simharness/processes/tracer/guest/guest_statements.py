@@ -19,6 +19,7 @@ from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from simharness.processes.guest.hooks import after_import, replace
+from simharness.processes.guest.origins import current_origin
 from simharness.processes.tracer.shared.guest_script import request
 from simharness.support.safe_repr import printable
 
@@ -39,6 +40,7 @@ class GuestStatements:
         self._connection_numbers: WeakValueDictionary[int, Callable[[], int]] = WeakValueDictionary()
         """By the `id` of each live connection, a callable that returns its serial number."""
         self._counter = count()
+        self.records_origins = False
         after_import("sqlite3.dbapi2", self._install)
 
     def _install(self, module: Any) -> None:
@@ -104,7 +106,8 @@ class GuestStatements:
             get_number = self._connection_numbers[id(connection)] = partial(int, next(self._counter))
             self._module.Connection.create_collation(connection, "simharness", get_number)
         text = printable(_inline_parameters(sql, values))
-        while wait_ns := request("statement", get_number(), text, connection.in_transaction):
+        origin = current_origin() if self.records_origins else None
+        while wait_ns := request("statement", get_number(), text, connection.in_transaction, origin):
             sleep(wait_ns / _NS_PER_SECOND)
 
 

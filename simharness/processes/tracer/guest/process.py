@@ -38,7 +38,7 @@ from simharness.processes.shared import frames
 from simharness.processes.shared.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.shared.event_log import EventLog
 from simharness.processes.shared.frames import COMMAND_CODE
-from simharness.processes.tracer.guest import guest_coverage, guest_random, lock_holders, process_end
+from simharness.processes.tracer.guest import guest_coverage, guest_origins, guest_random, lock_holders, process_end
 from simharness.processes.tracer.guest.guest_stalls import GuestStalls
 from simharness.processes.tracer.guest.guest_statements import GuestStatements
 from simharness.processes.tracer.shared.guest_script import (
@@ -122,6 +122,9 @@ class PythonProcess:
         frames.set_project(start["project_packages"])
         self._failures.tolerate = start["tolerate"]
         declare_outage_errors(start["outage_errors"])
+        if start["records_origins"]:
+            guest_origins.install()
+            self._statements.records_origins = True
         guest_random.offer()
         process_end.watch(start["stop_signal"], self._inspect)
         debugger = Debugger(_ask_engine, _time_stopped)

@@ -163,6 +163,8 @@ class Boot(_Message, frozen=True):
     """Disks of runs that have ended."""
     directory: str = ""
     """The real directory whose changes go to the disk, if there is one."""
+    records_origins: bool = False
+    """Whether Python processes report the code behind each statement."""
     records_inputs: bool = False
     """Whether `AskPaths` gets `Reply.inputs`."""
     sidecar: Sidecar | None = None

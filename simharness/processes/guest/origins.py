@@ -1,0 +1,188 @@
+"""Find the origin of a statement: the application's lines on the stack, and the request or job that they serve.
+
+`current_origin` walks from the running frame outwards, until a frame shows the HTTP request or the
+job. A thread of a pool and a child task have no such frame, and often no line of the application
+either. There the walk continues in the code that has handed over the work.
+
+Nothing here makes a system call or hashes an object, so the program runs as it would without it.
+In `tracer/guest/`, `guest_origins.py` asks for the origins of network traffic, and
+`guest_statements.py` for the origins of SQLite statements.
+"""
+
+import asyncio
+import concurrent.futures
+import sys
+from collections.abc import Iterator
+from functools import cache, partial
+from types import CoroutineType, FrameType
+from typing import Any, Final, NamedTuple
+from weakref import ref
+
+from simharness.processes.guest.hooks import after_import, before
+from simharness.processes.guest.waiters import await_chain
+from simharness.processes.shared.frames import SCRIPTS_DIRECTORY, SQL_LIBRARIES, CodeOrigin, SourceLine
+from simharness.support.project import installed_module, is_in_packages
+
+_MAX_LINES: Final = 8
+_LIBRARIES: Final = (
+    *SQL_LIBRARIES,
+    *("sqlmodel", "databases", "pony", "playhouse", "psycopg_pool", "asyncmy", "mysql", "pymongo", "motor"),
+    *("django", "rest_framework", "ninja", "asgiref", "channels", "django_redis", "whitenoise", "corsheaders"),
+    *("flask", "flask_sqlalchemy", "flask_restful", "flask_login", "flask_session", "werkzeug", "wtforms", "jinja2"),
+    *("fastapi", "starlette", "litestar", "quart", "sanic", "falcon", "bottle", "pyramid", "webob", "tornado"),
+    *("pyramid_tm", "transaction", "zope", "cornice", "pydantic", "click", "typer", "pluggy"),
+    *("gunicorn", "uvicorn", "hypercorn", "daphne", "granian", "waitress", "cheroot", "twisted"),
+    *("anyio", "trio", "uvloop", "gevent", "eventlet", "greenlet"),
+    *("celery", "kombu", "billiard", "vine", "rq", "dramatiq", "huey", "arq", "saq", "taskiq", "apscheduler"),
+    *("procrastinate", "pgqueuer", "dbos"),
+    *("redis", "valkey", "amqp", "pika", "aio_pika", "aiormq", "botocore", "boto3"),
+    *("requests", "urllib3", "httpx", "httpcore", "aiohttp"),
+    *("sentry_sdk", "opentelemetry", "tenacity", "backoff", "wrapt", "decorator"),
+)
+"""Frameworks, servers and drivers. Any other installed package may be the application."""
+_JOB_NAMES: Final = {
+    ("celery.app.trace", "trace_task"): ("name",),
+    ("rq.job", "perform"): ("self", "_func_name"),
+    ("dramatiq.worker", "process_message"): ("actor", "actor_name"),
+    ("huey.api", "_execute"): ("task", "name"),
+}
+"""By the module and function that run a job: the local variable, and then the attributes, that lead to its name."""
+_JOB_FUNCTIONS: Final = frozenset(function for _, function in _JOB_NAMES)
+_WORKER_LOOPS: Final = (
+    ("anyio._backends._asyncio", "run"),
+    ("aiosqlite.core", "run"),
+    ("aiosqlite.core", "_connection_worker_thread"),
+)
+"""The functions in which a thread works for a task, which waits for their variable `future`."""
+_WORKER_FUNCTIONS: Final = frozenset(function for _, function in _WORKER_LOOPS)
+_SUBMITTED_BY: Final = "_simharness_submitted_by"
+
+
+class FoundOrigin(NamedTuple):
+    """An origin in plain values. The engine receives it as a `RawOrigin`."""
+
+    stack: tuple[tuple[str, int, str], ...] = ()
+    """The file, line and function of each frame. The innermost comes first."""
+    client_port: int | None = None
+    job: str = ""
+
+
+_UNKNOWN: Final = FoundOrigin()
+_task_creators: dict[int, tuple["ref[CoroutineType[Any, Any, Any]]", FoundOrigin]] = {}
+"""The coroutine of each task and the origin of its creation, by the address of the coroutine's frame."""
+
+
+def follow_handovers() -> None:
+    """From now on, remember the origin of each task and of each call that is submitted to a pool."""
+    before(concurrent.futures.Future, "__init__", _note_submission)
+    before(asyncio.BaseEventLoop, "create_task", _note_task)
+    after_import("uvloop", lambda module: before(module.Loop, "create_task", _note_task))
+
+
+def _note_submission(future: object, *_: object, **__: object) -> None:
+    setattr(future, _SUBMITTED_BY, current_origin())
+
+
+def _note_task(_loop: object, coro: object = None, **_: object) -> None:
+    # The origin is not stored on the task, because `asyncio.current_task` makes a system call in Python 3.11.
+    if isinstance(coro, CoroutineType) and (origin := current_origin()) != _UNKNOWN:
+        address = id(coro.cr_frame)
+        _task_creators[address] = ref(coro, partial(_task_creators.pop, address)), origin
+
+
+def current_origin() -> FoundOrigin:
+    """Return the origin of what the running thread does now."""
+    stack: list[tuple[str, int, str]] = []
+    outer = _UNKNOWN
+    for frame in _callers(sys._getframe()):
+        code = frame.f_code
+        if _is_application(code.co_filename):
+            stack.append((code.co_filename, frame.f_lineno or 0, code.co_qualname))
+        if (outer := _origin_outside(frame)) is not _UNKNOWN:
+            break
+    return FoundOrigin((*stack, *outer.stack)[:_MAX_LINES], outer.client_port, outer.job)
+
+
+def _callers(innermost: FrameType) -> Iterator[FrameType]:
+    """Yield a frame and its callers. For a thread that works for a task, continue with that task's frames."""
+    frame: FrameType | None = innermost
+    while frame is not None:
+        yield frame
+        if frame.f_code.co_name in _WORKER_FUNCTIONS and _function_of(frame) in _WORKER_LOOPS:
+            yield from reversed(_frames_awaiting(_future_of_worker(frame)))
+            return
+        frame = frame.f_back
+
+
+def _future_of_worker(frame: FrameType) -> object:
+    variables = frame.f_locals
+    future = variables.get("future")
+    if sys.version_info < (3, 13):
+        variables.clear()  # a copy, which would keep the objects of this call alive while the thread is idle
+    return future
+
+
+def _frames_awaiting(future: object) -> list[FrameType]:
+    for callback, _context in getattr(future, "_callbacks", None) or ():
+        if isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
+            return await_chain(task.get_coro())
+    return []
+
+
+def _origin_outside(frame: FrameType) -> FoundOrigin:
+    """Return the rest of the origin if the walk can end at this frame, or else `_UNKNOWN`."""
+    code = frame.f_code
+    if port := _client_port(frame):
+        return FoundOrigin(client_port=port)
+    if code.co_name in _JOB_FUNCTIONS and (job := _job_name(frame)):
+        return FoundOrigin(job=job)
+    if code.co_qualname == "_WorkItem.run":  # in the pools of the standard library and of asgiref
+        future = getattr(frame.f_locals.get("self"), "future", None)
+        return getattr(future, _SUBMITTED_BY, _UNKNOWN)
+    if entry := _task_creators.get(id(frame)):
+        coroutine, origin = entry
+        if getattr(coroutine(), "cr_frame", None) is frame:  # a finished coroutine's address may have been reused
+            return origin
+    return _UNKNOWN
+
+
+def _client_port(frame: FrameType) -> int | None:
+    """Return the client's port if the frame has a request of WSGI, ASGI or `http.server`."""
+    code = frame.f_code
+    names = code.co_varnames
+    port = None
+    if "environ" in names and type(environ := frame.f_locals.get("environ")) is dict:
+        port = environ.get("REMOTE_PORT")
+    elif "scope" in names and type(scope := frame.f_locals.get("scope")) is dict:
+        port = _port_of(scope.get("client"))
+    elif code.co_qualname == "BaseRequestHandler.__init__":
+        port = _port_of(frame.f_locals.get("client_address"))
+    if isinstance(port, str) and port.isdecimal():
+        return int(port)
+    return port if isinstance(port, int) else None
+
+
+def _port_of(address: object) -> object:
+    return address[1] if isinstance(address, tuple | list) and len(address) > 1 else None
+
+
+def _job_name(frame: FrameType) -> str:
+    if (path := _JOB_NAMES.get(_function_of(frame))) is None:
+        return ""
+    variable, *attributes = path
+    value = frame.f_locals.get(variable)
+    for attribute in attributes:
+        value = getattr(value, attribute, None)
+    return value if isinstance(value, str) else ""
+
+
+def _function_of(frame: FrameType) -> tuple[str, str]:
+    return frame.f_globals.get("__name__", ""), frame.f_code.co_name
+
+
+@cache
+def _is_application(file: str) -> bool:
+    origin = SourceLine(file, 0, "").origin
+    if origin is CodeOrigin.PROJECT:
+        return not file.startswith(SCRIPTS_DIRECTORY)
+    return origin < CodeOrigin.STANDARD_LIBRARY and not is_in_packages(installed_module(file) or "", _LIBRARIES)

@@ -1,0 +1,63 @@
+"""Add the source text to the origins that a process reports, and attach them to its packets.
+
+The origins of network traffic are not events, so they change neither a run's digest nor what its
+checks see. They travel beside a packet's bytes, where `protocols/connections.py` finds them.
+"""
+
+import linecache
+from collections.abc import Iterable, Sequence
+from functools import lru_cache
+from pathlib import PurePosixPath
+
+from simharness.processes.host.packets import MarkedWire
+from simharness.processes.net import segments
+from simharness.processes.shared.process_protocol import OriginMark, RawOrigin
+from simharness.simulator.hosts.host import Wire
+from simharness.simulator.process_formats.origins import CodeLine, StatementOrigin
+from simharness.support.project import installed_module
+from simharness.support.safe_repr import printable
+
+
+class Origins:
+    """The origins of one process's data. Call `add` for each turn, and then `attach` for each of its packets."""
+
+    def __init__(self, project: Sequence[str]) -> None:
+        self._project = tuple(project)
+        self._pending: dict[tuple[int, int], list[OriginMark]] = {}
+        """The marks that wait for the next packet of their connection, by its ports."""
+
+    def add(self, marks: Iterable[OriginMark]) -> None:
+        """Take the marks of a turn. Their data may be sent in a later turn."""
+        for mark in marks:
+            self._pending.setdefault(mark.ports, []).append(mark)
+
+    def attach(self, wire: Wire, packet: bytes) -> Wire:
+        """Return the wire of a packet, with the pending marks of its connection."""
+        if not self._pending or wire.tag != segments.TCP:
+            return wire
+        segment = segments.decode(packet)
+        marks = self._pending.pop((segment.source_port, segment.target_port), None)
+        if marks is None:
+            return wire
+        return MarkedWire(wire.tag, wire.payload, tuple((mark.sequence, self.resolve(mark.origin)) for mark in marks))
+
+    def resolve(self, origin: RawOrigin | None) -> StatementOrigin | None:
+        """Return an origin as reports show it, or None if nothing is known about it."""
+        if origin is None or not (origin.stack or origin.client_port or origin.job):
+            return None
+        stack = tuple(_code_line(*frame, self._project) for frame in reversed(origin.stack))
+        return StatementOrigin(stack=stack, client_port=origin.client_port, job=origin.job)
+
+
+@lru_cache(maxsize=4096)
+def _code_line(file: str, line: int, function: str, project: tuple[str, ...]) -> CodeLine:
+    source = printable(linecache.getline(file, line).strip())
+    return CodeLine(_short_path(file, project), line, function.rpartition("<locals>.")[2], source)
+
+
+def _short_path(file: str, project: Sequence[str]) -> str:
+    path = PurePosixPath(file)
+    if (module := installed_module(file)) is not None:
+        return module.replace(".", "/") + ".py" if path.suffix == ".py" else path.name
+    folders = [folder for folder in project if path.is_relative_to(folder)]
+    return str(path.relative_to(max(folders, key=len))) if folders else path.name
