@@ -15,12 +15,11 @@ from typing import Final, NamedTuple
 from _pytest._code.code import ReprEntryNative, ReprExceptionInfo, ReprFileLocation, ReprTraceback
 
 from simharness.report import artefacts
-from simharness.report.report_text import brief_report, full_history
+from simharness.report.report_text import brief_report, full_report
 from simharness.report.story.failure_history import History
 from simharness.report.story.short_text import COLUMNS, cut
 from simharness.search.coverage.fault_coverage import counted
 from simharness.search.failure_paths import VIEW, folder, folder_name
-from simharness.search.failure_text import describe
 from simharness.search.failures import Failure
 from simharness.search.findings.finding import Finding
 from simharness.search.replay_commands import replay_lines
@@ -51,7 +50,7 @@ class Report(NamedTuple):
     def text(self, session: Session, *, is_full: bool = False) -> str:
         """Return the text for the terminal. It is abridged only if the full report is on disk."""
         if is_full or not artefacts.is_written(self.failure, session):
-            return describe(self.failure, session, full_history(self.failure, self.history), has_page=self.is_complete)
+            return full_report(self.failure, session, self.history, has_page=self.is_complete)
         return brief_report(self.failure, session, self.history, has_page=self.is_complete)
 
 

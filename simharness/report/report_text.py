@@ -2,7 +2,7 @@
 
 Between its headline and its ending, a report has up to four sections: the evidence (such as a
 traceback), the steps, the faults, and the history of what led to the failure. A trial, which is a run
-of `check_consistency`, has its own `TrialReport` in place of the last three.
+of `check_consistency`, has its own `TrialReport` in place of the last three, and opens with its cause.
 
 Truncating the full report would lose the history, which shows the cause. So the brief report gives
 each section an equal share of the screen, and a section that needs less leaves the rest to the others.
@@ -14,8 +14,10 @@ from typing import Final
 from simharness.report.story.failure_history import History, fault_lines, history_lines, most_relevant, repeats_faults
 from simharness.report.story.short_text import COLUMNS, clipped, cut, height, short_tracebacks, without_library_frames
 from simharness.report.story.trial_report import TrialReport
-from simharness.search.failure_text import brief_ending, explanation
+from simharness.search.failure_text import brief_ending, describe, explanation
 from simharness.search.failures import Failure
+from simharness.search.findings.diagnosis import cause_of
+from simharness.search.findings.trial_log import TrialLog
 from simharness.search.session_options import Session
 from simharness.simulator.scenario.scenario import trial_of
 from simharness.support.safe_repr import without_controls
@@ -27,31 +29,41 @@ _MIN_SHARE: Final = 5
 _CAUSES: Final = "what led to it:"
 
 
-def full_history(failure: Failure, history: History | None) -> list[str]:
-    """Return the faults and what led to a failure, for the full report."""
+def full_report(
+    failure: Failure, session: Session, history: History | None, *, has_page: bool, may_run: bool = True
+) -> str:
+    """Return the report without a limit on its length. The flags are as in `describe`."""
+    cause = []
     if trial := _trial(failure, history):
-        return [f"  {line}" for line in trial.lines()]
-    return _faults(failure, history, is_brief=False) + _titled(_CAUSES, history_lines(_causes(failure, history)))
+        cause = trial.cause_lines(is_brief=False)
+        story = _indented(trial.detail_lines())
+    else:
+        story = _faults(failure, history, is_brief=False) + _titled(_CAUSES, history_lines(_causes(failure, history)))
+    return describe(failure, session, story, cause=cause, has_page=has_page, may_run=may_run)
 
 
 def brief_report(failure: Failure, session: Session, history: History | None, *, has_page: bool) -> str:
     """Return the report for one screen."""
-    headline = cut(failure.headline, 3 * COLUMNS)
+    opening = [cut(failure.headline, 3 * COLUMNS)]
     ending = brief_ending(failure, session, has_page=has_page)
     evidence, steps = explanation(failure, session)
-    room = ROWS - height([headline, *ending])
     if trial := _trial(failure, history):
-        body = _fit_trial(evidence, trial, room)
+        opening = trial.cause_lines(is_brief=True) + opening
+        body = _fit_trial(evidence, trial, ROWS - height(opening + ending))
     else:
         sections = [without_library_frames(evidence), steps, _faults(failure, history, is_brief=True)]
-        body = _fit_sections(sections, _causes(failure, history), room)
-    return without_controls("\n".join([headline, *body, *ending]))
+        body = _fit_sections(sections, _causes(failure, history), ROWS - height(opening + ending))
+    return without_controls("\n".join([*opening, *body, *ending]))
 
 
 def _fit_trial(evidence: Sequence[str], trial: TrialReport, room: int) -> list[str]:
-    min_trial_height = height(trial.lines(room=0))
+    min_trial_height = height(_indented(trial.detail_lines(room=0)))
     tracebacks = short_tracebacks(evidence, max(room - min_trial_height, _MIN_SHARE))
-    return tracebacks + [f"  {line}" for line in trial.lines(room - height(tracebacks))]
+    return tracebacks + _indented(trial.detail_lines(room - height(tracebacks)))
+
+
+def _indented(lines: Sequence[str]) -> list[str]:
+    return [f"  {line}" for line in lines]
 
 
 def _fit_sections(sections: Sequence[Sequence[str]], history: History, room: int) -> list[str]:
@@ -77,10 +89,13 @@ def _brief_history(history: History) -> list[str]:
 
 def _trial(failure: Failure, history: History | None) -> TrialReport | None:
     """Return the trial's report if the failure is a trial. Without a history, it lists no SQL statements."""
-    if history is not None:
-        return history.trial
+    if history is not None and history.trial is not None:
+        return history.trial._replace(cause=failure.cause or history.trial.cause)
     trial = trial_of(failure.scenario)
-    return TrialReport(trial, failure.inconsistency) if trial else None
+    if trial is None or history is not None:
+        return None
+    log = TrialLog(trial=trial, found=failure.inconsistency)
+    return TrialReport(log, failure.cause or cause_of(log))
 
 
 def _faults(failure: Failure, history: History | None, *, is_brief: bool) -> list[str]:

@@ -59,7 +59,13 @@ def failure_error(failure: Failure, session: Session) -> PropertyFailedError:
 
 
 def describe(
-    failure: Failure, session: Session, history: Sequence[str] = (), *, has_page: bool = True, may_run: bool = True
+    failure: Failure,
+    session: Session,
+    history: Sequence[str] = (),
+    *,
+    cause: Sequence[str] = (),
+    has_page: bool = True,
+    may_run: bool = True,
 ) -> str:
     """Return the full report.
 
@@ -67,11 +73,12 @@ def describe(
         failure: The failure to report.
         session: Supplies the paths and options in the commands.
         history: The lines about the faults and about what led to the failure.
+        cause: The lines that name and prove the cause of a failed trial. They come first.
         has_page: Whether the failure's folder has a run page.
         may_run: Whether the steps may run again if the failure has not kept them.
     """
     evidence, steps = explanation(failure, session, may_run=may_run)
-    lines = [failure.headline, *evidence]
+    lines = [*cause, failure.headline, *evidence]
     if steps:
         lines += ["", *steps, ""]
     if history:

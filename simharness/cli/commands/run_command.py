@@ -460,7 +460,7 @@ class _FileRun:
                 return run_report
             history = history_of(run_report, self._kinds)
             if history.trial:
-                print("\n  ".join(["what the trial did:", *history.trial.lines(_TRIAL_ROWS)]))
+                print("\n".join(history.trial.lines(_TRIAL_ROWS)))
             else:
                 formatting.print_list("faults", fault_lines(history))
                 formatting.print_list("led to it", history_lines(history))

@@ -15,9 +15,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from simharness.report.story.requests import abbreviated, requests_of, without_columns
+from simharness.report.story.requests import abbreviated, without_columns
 from simharness.report.story.run_report import RunReport
-from simharness.simulator.engine.call_trace import Message, Reading, Request
+from simharness.simulator.engine.call_trace import Message, Reading, Request, requests_of
 
 _IDLE: Final = "still holds it open"
 

@@ -35,13 +35,12 @@ from simharness.report.story.record_text import (
     tag_of,
 )
 from simharness.report.story.request_rows import request_rows
-from simharness.report.story.requests import requests_of
 from simharness.report.story.run_report import MESSAGE_EVENTS, NOT_IN_TRACE, FailedCheck, RunReport
 from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline, distance_ns
 from simharness.report.story.trial_report import trial_report
 from simharness.search.program_report import is_short_stall, short_stalls
-from simharness.simulator.engine.call_trace import Message
+from simharness.simulator.engine.call_trace import Message, requests_of
 from simharness.simulator.engine.records import ENGINE_EVENTS
 from simharness.simulator.process_formats.interactions import INTERACTION, interaction_of
 from simharness.simulator.process_formats.program_events import FAULT_EFFECTS, PROCESS_KINDS, PROGRAM_STALLED

@@ -14,10 +14,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from simharness.report.story.record_text import content_of, describe_event, ends_of, tag_of
-from simharness.report.story.requests import requests_of
 from simharness.report.story.run_report import MESSAGE_EVENTS, RunReport, calls_before
 from simharness.search.program_report import is_routine
-from simharness.simulator.engine.call_trace import Message
+from simharness.simulator.engine.call_trace import Message, requests_of
 from simharness.simulator.process_formats.service_test import is_test_event
 from simharness.simulator.scenario.checks import Event
 

@@ -23,7 +23,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from simharness.report.story.record_text import seconds
-from simharness.simulator.engine.call_trace import Message, Request
+from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.interactions import RequestEffect
 from simharness.support.units import NS_PER_MS
 
@@ -98,15 +98,6 @@ class Group(NamedTuple):
             if self.is_one_read and self.end_ns is not None:
                 shortened = shortened._replace(transaction=0)  # the number would link it to no other row
             yield (request,), abbreviated(describe_request(shortened)) + suffix
-
-
-def requests_of(messages: Iterable[Message]) -> list[Request]:
-    """Return the requests in these messages, in the order in which they were sent."""
-    requests: list[Request] = []
-    for message in messages:
-        if message.reading and message.reading.requests:
-            requests.extend(message.reading.requests)
-    return requests
 
 
 def without_columns(text: str) -> str:

@@ -40,18 +40,10 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True):
     """None if no name certainly fits."""
     table: str
     """The table on which the anomaly happens. Empty if that is unknown."""
-    requests: tuple[str, ...] = ()
-    """The names of the requests, if the anomaly and the table alone could be shared by different bugs."""
+    request: str = ""
+    """For a partial write, the name of the request. Each handler that lacks a transaction is a bug of its own."""
     title: str
     """Such as `Lost update of ticket.on_hold`, or a plain description."""
     proof: tuple[ProofStep, ...] = ()
     line_to_fix: CodeLine | None = None
     usual_fix: str = ""
-
-    @property
-    def group(self) -> tuple[str, ...]:
-        """What the trials of one bug have in common.
-
-        A missing transaction is a bug of one handler, so the partial writes of different requests stay apart.
-        """
-        return (self.anomaly or self.title, self.table, *self.requests)

@@ -13,7 +13,6 @@ from simharness.simulator.engine.call_trace import CallTrace, read_messages, req
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.run import simulate
 from simharness.support.run_context.debugging import debugging
-from simharness.support.run_context.process_snapshots import using_snapshots
 from simharness.support.run_context.recording import from_recording
 
 
@@ -26,9 +25,7 @@ def diagnose(failure: Failure, kinds: KindRegistry) -> Cause:
         run = simulate(failure.scenario, kinds, call_trace=calls, limits=failure.limits, catch_abort=True)
         return read_trial(run.trace, requests_of(read_messages(calls.messages, failure.scenario)))
 
-    # A run that resumes from a snapshot lacks the start of its connections, so their messages cannot be read.
-    with using_snapshots(is_on=False):
-        log = from_recording(failure.recording, replay)
+    log = from_recording(failure.recording, replay)
     if log is None:
         return Cause(anomaly=None, table="", title=failure.signature)
     return cause_of(log)
@@ -61,4 +58,4 @@ def _unnamed_cause(log: TrialLog) -> Cause:
     else:
         subject = "Failure"
     title = f"{subject} {'in a race' if log.trial.is_race else 'after a fault'}"
-    return Cause(anomaly=None, table=table, requests=tuple(sorted(log.request_names)), title=title)
+    return Cause(anomaly=None, table=table, title=title)

@@ -72,10 +72,10 @@ def _is_race(failure: Failure) -> bool:
 
 
 def _group_key(failure: Failure) -> Hashable:
-    """Group by anomaly and table. Without a name, only trials with the same symptoms are grouped."""
+    """Group by anomaly, table and request. Without a name, only trials with the same symptoms are grouped."""
     assert failure.cause is not None
     if failure.cause.anomaly is not None and failure.cause.table:
-        return failure.cause.anomaly, failure.cause.table
+        return failure.cause.anomaly, failure.cause.table, failure.cause.request
     has_wrong_rows = failure.inconsistency is not None and bool(failure.inconsistency.serial)
     if has_wrong_rows or failure.inconsistency is None:
         return _is_race(failure), frozenset(difference.subject for difference in failure.differences)

@@ -37,7 +37,7 @@ def partial_write(log: TrialLog) -> Cause | None:
     steps = [
         proof_step(call, f"{write_action(call)} (committed)", columns) for call in dict.fromkeys([first, committed[-1]])
     ]
-    if faulted not in committed and not faulted.has_effect and faulted.is_write:
+    if faulted.is_write and faulted.committed_ns is None:
         steps.append(proof_step(faulted, f"{write_action(faulted)} (not committed)", columns))
     steps.append(ProofStep(sender="", action=f"{peer} {_FAULT_ACTIONS[log.fault.kind]}"))
     steps.append(undone)
@@ -50,8 +50,8 @@ def partial_write(log: TrialLog) -> Cause | None:
     return Cause(
         anomaly=Anomaly.PARTIAL_WRITE,
         table=general_name(first),
-        requests=(request,),
-        title=f"Partial write of {general_name(first)} in {request}",
+        request=request,
+        title=f"Partial write in {request}",
         proof=tuple(steps),
         line_to_fix=_line_in_common_function(first, faulted),
         usual_fix=fix,
@@ -67,20 +67,23 @@ def _undone_work(log: TrialLog, committed: Sequence[Call], later_writes: Sequenc
         if row.expected is not None and table_name(row.table) not in written:
             return ProofStep(sender=last_sender, action=f"never writes {row.table}")
 
-    # A retry that starts over shows what the first attempt would have done next.
-    remaining = Counter(map(write_action, committed))
+    differing_tables = {table_name(row.table) for row in log.all_differences}
+    has_leftovers = any(call.table in differing_tables for call in committed)
+    if has_leftovers and (call := _next_write_of_retry(committed, later_writes)):
+        return proof_step(call, f"starts over, and also {write_action(call)}", log.differing_columns)
+    return None
+
+
+def _next_write_of_retry(committed: Sequence[Call], later_writes: Sequence[Call]) -> Call | None:
+    """Return the first write that a retry adds after it has repeated a committed write."""
+    unrepeated = Counter(map(write_action, committed))
     has_started_over = False
     for call in later_writes:
-        action = write_action(call)
-        if remaining[action]:
-            remaining[action] -= 1
+        if unrepeated[write_action(call)]:
+            unrepeated[write_action(call)] -= 1
             has_started_over = True
         elif has_started_over:
-            return proof_step(call, f"starts over, and also {action}", log.differing_columns)
-
-    for row in log.differences:
-        if row.actual is None:
-            return ProofStep(sender=last_sender, action=f"leaves out a row of {row.table}")
+            return call
     return None
 
 

@@ -198,7 +198,7 @@ def _value_read(read: Call, column: str) -> str:
     """Return the value of a column in the reply to a query, or "" if the reply does not show it."""
     value = r"('[^']*'|[^,()']+)"
     found = re.match(rf"1 row \((?:.*, )?{re.escape(column)}={value}[,)]", read.reply)
-    if found is None and re.match(rf'(?i)SELECT [\w."`]*\b{re.escape(column)}["`]? FROM ', read.text):
+    if found is None and sql_text.selected_columns(read.text) == [column]:  # a single value has no name
         found = re.fullmatch(rf"1 row \({value}\)", read.reply)
     return found[1] if found else ""
 
@@ -298,7 +298,7 @@ def stale_read(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
     suspects = [one for one in suspects if one.write.table in tables] or suspects
     if len({general_name(one.write) for one in suspects}) > 1:
         return None  # we cannot tell which read has mattered
-    suspect = suspects[-1]
+    suspect = max(suspects, key=lambda one: one.read.at_ns)
     action = actions[suspect]
     if suspect.read.is_sql:
         fix = "lock the row when reading it, repeat the condition in the write, or use SERIALIZABLE."

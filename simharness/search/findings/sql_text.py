@@ -66,6 +66,13 @@ def assignments(text: str) -> dict[str, str]:
     return values
 
 
+def selected_columns(text: str) -> list[str]:
+    """Return the columns and expressions that a SELECT lists."""
+    text = _plain(text)
+    found = _SELECT_LIST.match(_outline(text))
+    return _list_items(text, found, group=1) if found else []
+
+
 def equalities(text: str) -> dict[str, str]:
     """Return the columns that a WHERE clause compares with one constant each. With OR, none is certain."""
     _, *conditions = re.split(r"(?i) WHERE ", _plain(text), maxsplit=1)

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
@@ -173,6 +173,11 @@ class TrialLog:
         return self.found.serial[0].rows if self.found and self.found.serial else []
 
     @property
+    def all_differences(self) -> list[RowDifference]:
+        """The rows in which the state differs from any serial run."""
+        return [row for result in self.found.serial for row in result.rows] if self.found else []
+
+    @property
     def differing_tables(self) -> list[str]:
         """The tables of `differences`, named as in `Call.tables`."""
         return list(dict.fromkeys(table_name(row.table) for row in self.differences))
@@ -180,8 +185,7 @@ class TrialLog:
     @property
     def differing_columns(self) -> list[str]:
         """The columns in which a row differs from any serial run."""
-        rows = [row for result in self.found.serial for row in result.rows] if self.found else []
-        return list(dict.fromkeys(column for row in rows for column in changed_columns(row)))
+        return list(dict.fromkeys(column for row in self.all_differences for column in changed_columns(row)))
 
 
 def table_name(name: str) -> str:
@@ -231,11 +235,15 @@ def read_trial(trace: Trace, requests: Sequence[Request]) -> TrialLog | None:
 
 
 def _crashes(events: Sequence[Event]) -> list[Incident]:
-    crashes = []
+    kills = _mutations(events, ProcessExit.kind, PeerKill.kind)
+    return [Incident(at_ns, kill["peer"], "crashes") for at_ns, kill in kills]
+
+
+def _mutations(events: Sequence[Event], *kinds: str) -> Iterator[tuple[int, Mapping[str, Any]]]:
+    """Yield the time and the fields of each applied fault of these kinds."""
     for event in events:
-        if event.kind == "Mutation" and event.event["mutation"]["kind"] in (ProcessExit.kind, PeerKill.kind):
-            crashes.append(Incident(event.at_ns, event.event["mutation"]["peer"], "crashes"))
-    return crashes
+        if event.kind == "Mutation" and event.event["mutation"]["kind"] in kinds:
+            yield event.at_ns, event.event["mutation"]
 
 
 def _faulted_call(fault: TrialFault | None, events: Sequence[Event], calls: Sequence[Call]) -> Call | None:
@@ -257,11 +265,7 @@ def _faulted_call(fault: TrialFault | None, events: Sequence[Event], calls: Sequ
 def sqlite_requests(events: Sequence[Event]) -> list[Request]:
     """Return the statements of SQLite as requests. Their connections are negative, unlike those of TCP."""
     crashes = {(crash.peer, crash.at_ns) for crash in _crashes(events)}
-    holds_ns = {}
-    for event in events:
-        if event.kind == "Mutation" and event.event["mutation"]["kind"] == Stall.kind:
-            stall = event.event["mutation"]
-            holds_ns[stall["peer"], event.at_ns] = stall["delay_ns"]
+    holds_ns = {(stall["peer"], at_ns): stall["delay_ns"] for at_ns, stall in _mutations(events, Stall.kind)}
 
     requests = []
     for event in events:
@@ -281,6 +285,7 @@ def sqlite_requests(events: Sequence[Event]) -> list[Request]:
             touches=visit.tables,
             keeps_locks=visit.is_uncommitted or sql_text.BEGINS.match(visit.text) is not None,
             connection=-visit.connection,
+            origin=visit.origin,
         )
         requests.append(request)
     return requests

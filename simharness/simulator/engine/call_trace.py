@@ -9,7 +9,7 @@ index in `CallTrace.calls`. Messages stay encoded until they are shown, in one o
 """
 
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -160,6 +160,15 @@ def read_messages(messages: Sequence[Message], scenario: Scenario) -> Sequence[M
                 if message.reading is None:
                     message.reading = Reading(message.source, message.target, error)
     return messages
+
+
+def requests_of(messages: Iterable[Message]) -> list[Request]:
+    """Return the requests in these messages, in the order in which they were sent."""
+    requests: list[Request] = []
+    for message in messages:
+        if message.reading and message.reading.requests:
+            requests.extend(message.reading.requests)
+    return requests
 
 
 def decoded_content(message: Message, peers: Sequence[str]) -> Any:

@@ -12,7 +12,7 @@ from simharness.processes.net.segments import ACK, SYN, Datagram, Segment
 from simharness.processes.protocols.connections import read_packets
 from simharness.processes.protocols.interactions import InteractionReader
 from simharness.processes.protocols.sql import Transaction, effect_of
-from simharness.report.story.requests import requests_of
+from simharness.simulator.engine.call_trace import requests_of
 from simharness.simulator.hosts.host import Send, Wire
 from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, interaction_of
 from tests.processes.protocols.support import packets

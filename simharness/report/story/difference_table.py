@@ -1,0 +1,140 @@
+"""Builds and lays out the table of what differs between a trial and its serial runs.
+
+The first row is the heading. Each other row has a name, the value in the trial, and the value after each serial order.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from simharness.report.story.requests import abbreviated
+from simharness.report.story.short_text import COLUMNS, cut
+from simharness.search.coverage.fault_coverage import counted
+from simharness.simulator.process_formats.consistency import Inconsistency, RowDifference
+
+_MIN_CELL_CHARS: Final = 13
+_SHORT_KEY: Final = " (id=1)"
+_GAP: Final = "  "
+
+Table = Sequence[Sequence[str]]
+
+
+class _Value(NamedTuple):
+    """One value that differs from one serial run."""
+
+    name: str
+    actual: str
+    expected: str
+
+
+def difference_table(found: Inconsistency) -> Table:
+    """Return the differing state or, if the state is allowed, the differing answers."""
+    if found.answers and not found.serial:
+        table = [["what differs", "this run", _order_name(found, (0, 1)), _order_name(found, (1, 0))]]
+        by_request = zip(found.answers.actual, *found.answers.serial, strict=True)
+        for number, answers in enumerate(by_request, start=1):
+            table.append([f"answer to request {number}", *answers])
+        return table
+
+    rows: dict[tuple[str, str, int], list[str]] = {}
+    for index, result in enumerate(found.serial):
+        repeats = Counter[tuple[str, str]]()  # rows without a key can have the same name
+        for row in result.rows:
+            for name, actual, expected in _values(row):
+                repeats[name, actual] += 1
+                key = (name, actual, repeats[name, actual])
+                rows.setdefault(key, _default_cells(found, row.table, actual))[index] = expected
+    heading = ["what differs", "this run", *(_order_name(found, result.order) for result in found.serial)]
+    return [heading, *([name, actual, *cells] for (name, actual, _), cells in rows.items())]
+
+
+def _default_cells(found: Inconsistency, table: str, actual: str) -> list[str]:
+    """Return the cells of the serial runs that do not list a value. It is certainly equal only if their whole table is."""
+    return ["-" if any(row.table == table for row in result.rows) else actual for result in found.serial]
+
+
+def _order_name(found: Inconsistency, order: Sequence[int]) -> str:
+    if len(found.requests) == 1 or not order:
+        names = {0: "if not sent", 1: "if sent once", 2: "if sent twice"}
+        return names.get(len(order), f"if sent {len(order)} times")
+    if len(order) == 1:
+        return f"if only {order[0] + 1}"
+    return f"if {order[0] + 1} then {order[1] + 1}"
+
+
+def _values(row: RowDifference) -> Iterator[_Value]:
+    if row.actual is not None and row.expected is not None:
+        for column, actual in row.actual.items():
+            yield _Value(f"{row.table}.{column}{_in_parentheses(row.key)}", actual, row.expected[column])
+    else:
+        columns = row.key | (row.actual or row.expected or {})
+        actual_count, expected_count = row.counts
+        name = f"row of {row.table}{_in_parentheses(columns)}"
+        yield _Value(name, counted(actual_count, "row"), counted(expected_count, "row"))
+
+
+def _in_parentheses(values: Mapping[str, str]) -> str:
+    if not values:
+        return ""
+    listed = ", ".join(f"{name}={value}" for name, value in values.items())
+    return f" ({abbreviated(listed)})"
+
+
+def table_lines(table: Table, *, is_brief: bool) -> list[str]:
+    """Align a table. A brief one cuts keys and values to fit the screen, but never the name of a table or column."""
+    if not table:
+        return []
+    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+    if is_brief:
+        widths = _narrowed(widths, [row[0] for row in table])
+    name_width, *value_widths = widths
+
+    lines = []
+    for name, *values in table:
+        short_name = name if len(name) <= name_width else f"{name[: name_width - len('...)')]}...)"
+        cells = [short_name, *_cut_values(values, value_widths)]
+        padded = [cell.ljust(min(width, COLUMNS)) for cell, width in zip(cells, widths, strict=True)]
+        lines.append(_GAP.join(padded).rstrip())
+    return lines
+
+
+def _narrowed(widths: Sequence[int], names: Sequence[str]) -> list[int]:
+    """Take characters from the widest columns until the table fits the screen."""
+    name_minimum = 0
+    for name in names:
+        before_key, _, key = name.partition(" (")
+        name_minimum = max(name_minimum, len(before_key + _SHORT_KEY) if key else len(name))
+    minimums = [name_minimum, *(_MIN_CELL_CHARS for _ in widths[1:])]
+
+    narrowed = list(widths)
+    while sum(narrowed) + len(_GAP) * len(narrowed) > COLUMNS:
+        reducible = [index for index, width in enumerate(narrowed) if width > minimums[index]]
+        if not reducible:
+            break
+        narrowed[max(reducible, key=lambda index: narrowed[index])] -= 1
+    return narrowed
+
+
+def _cut_values(values: Sequence[str], widths: Sequence[int]) -> list[str]:
+    """Cut the values of one row. If different ones would then look equal, show them from their first difference."""
+    narrowest = min(widths)
+    looks = Counter(cut(value, narrowest) for value in set(values))
+    alike = [value for value in values if looks[cut(value, narrowest)] > 1]
+    start = _common_length(alike)
+    cells = []
+    for value, width in zip(values, widths, strict=True):
+        if value in alike and len(value) > width:
+            cells.append(f"...{cut(value[start:], width - len('...'))}")
+        else:
+            cells.append(cut(value, width))
+    return cells
+
+
+def _common_length(values: Sequence[str]) -> int:
+    """Return the length of the prefix that all values share."""
+    length = 0
+    for chars in zip(*values, strict=False):
+        if len(set(chars)) > 1:
+            break
+        length += 1
+    return length
