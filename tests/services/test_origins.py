@@ -6,8 +6,7 @@ import pytest
 
 import simharness as sim
 from simharness.processes.executable.kind import ExecutableHost
-from simharness.simulator.engine.call_trace import requests_of
-from simharness.simulator.engine.call_trace import CallTrace, Request, read_messages
+from simharness.simulator.engine.call_trace import CallTrace, Request, read_messages, requests_of
 from simharness.simulator.process_formats.origins import StatementOrigin
 from simharness.simulator.run import simulate
 from simharness.support.errors import UnavailableError

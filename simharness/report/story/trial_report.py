@@ -26,10 +26,10 @@ _FULL_CHARS: Final = 4 * COLUMNS
 _MAX_SENDER_CHARS: Final = 30
 _MIN_ROWS: Final = 8
 _MAX_TABLE_ROWS: Final = 7
-_MIN_OUTCOME_CHARS: Final = 22
+_MIN_OUTCOME_CHARS: Final = 12
 _LONG_SELECT_LIST: Final = re.compile(r"(?i)^( *SELECT )(?:(?! FROM ).){40,}(?= FROM )")
 _ASSIGNMENT: Final = re.compile(r"""(?P<column>\w+)["`]? ?= ?[^,]{,24}""")
-_UP_TO_TABLE: Final = re.compile(r"(?i) *(?:UPDATE|(?:SELECT|DELETE|INSERT|REPLACE)\b.*? (?:FROM|INTO)) [^ (]+ ?")
+_UP_TO_TABLE: Final = re.compile(r"(?i) *(?:UPDATE|(?:SELECT|DELETE|INSERT|REPLACE)\b.*? (?:FROM|INTO)) \(?[^ (]+ ?")
 
 
 class TrialReport(NamedTuple):
@@ -153,7 +153,7 @@ def _step_summaries(proof: Sequence[ProofStep]) -> list[str]:
 def _fit_call(text: str, outcome: str, chars: int, columns: Sequence[str]) -> str:
     """Cut a call and its outcome separately, to about `chars` in all.
 
-    The table stays, and so does the first differing column with its value, even if the line then wraps.
+    The table stays if it fits. The first differing column always stays with its value, even if the line then wraps.
     """
     text = printable(text)
     ending = f" -> {printable(outcome)}" if outcome else ""
@@ -164,18 +164,16 @@ def _fit_call(text: str, outcome: str, chars: int, columns: Sequence[str]) -> st
     kept = up_to_table.end() if up_to_table else 0
     if not outcome and not up_to_table:
         kept = chars  # an error, whose start says the most
-    for assignment in _ASSIGNMENT.finditer(text.partition(" WHERE ")[0]):
-        if assignment["column"] in columns:
-            kept = assignment.end()
-            break
+    assignments = _ASSIGNMENT.finditer(text.partition(" WHERE ")[0])
+    assigned_end = next((found.end() for found in assignments if found["column"] in columns), 0)
+    kept = max(kept, assigned_end)
 
-    ending_chars = max(chars - len(text), _MIN_OUTCOME_CHARS)
-    if outcome.startswith("ERROR"):
-        ending_chars = max(ending_chars, min(chars // 2, chars - kept - len("...")))
+    share = chars // 2 if outcome.startswith("ERROR") else chars // 4
+    ending_chars = max(chars - len(text), min(share, chars - kept - len("...")), _MIN_OUTCOME_CHARS)
     ending = cut(ending, ending_chars, head=ending_chars)
     text_chars = chars - len(ending)
-    if up_to_table:
-        text_chars = max(text_chars, kept + len("..."))
+    if assigned_end:
+        text_chars = max(text_chars, assigned_end + len("..."))
     return cut(text, text_chars, head=kept) + ending
 
 

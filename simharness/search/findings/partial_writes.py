@@ -71,7 +71,11 @@ def _undone_work(log: TrialLog, committed: Sequence[Call], later_writes: Sequenc
     has_leftovers = any(call.table in differing_tables for call in committed)
     if has_leftovers and (call := _next_write_of_retry(committed, later_writes)):
         return proof_step(call, f"starts over, and also {write_action(call)}", log.differing_columns)
-    return None
+
+    missing = next((row for row in log.differences if row.actual is None), None)
+    if missing is None:
+        return None
+    return ProofStep(sender=last_sender, action=f"leaves out a row of {missing.table}")
 
 
 def _next_write_of_retry(committed: Sequence[Call], later_writes: Sequence[Call]) -> Call | None:

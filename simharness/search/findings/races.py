@@ -276,10 +276,11 @@ def stale_read(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
     """Recognise a sender that acts on what it has read, although another sender has changed it."""
     differs_in_sql = _differs_in_sql(log)
     tables = log.differing_tables
+    affected_tables = {table_name(row.table) for row in log.all_differences}
 
     def is_harmful(call: Call) -> bool:
         if differs_in_sql:
-            return call.is_write and call.committed_ns is not None and call.table in tables
+            return call.is_write and call.committed_ns is not None and call.table in affected_tables
         if _has_failure(log):
             return is_rejected(log, call)
         return call.has_effect

@@ -51,6 +51,7 @@ class Call:
 
     request: Request
     sender: str
+    is_sql: bool
     transaction: int
     """The number of its transaction in the log. A call outside of a transaction has a number of its own."""
     committed_ns: int | None
@@ -72,11 +73,6 @@ class Call:
     def verb(self) -> str:
         """The first keyword of a statement that reads or writes rows. Empty for other calls."""
         return sql_text.verb_of(self.text)
-
-    @property
-    def is_sql(self) -> bool:
-        """Whether this is an SQL statement."""
-        return bool(self.verb) or sql_text.is_control(self.text)
 
     @cached_property
     def tables(self) -> list[str]:
@@ -296,6 +292,8 @@ def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) 
     transactions = _transactions(sorted(requests, key=lambda request: request.sent_at_ns))
     senders = senders_of(transactions, http_requests)
     sent_by_frame = _operations_by_frame(requests)
+    # The text alone does not tell `SET key value` or `CREATE TABLE` from other protocols. SQLite has no server.
+    sql_servers = {request.server for request in requests if request.connection >= 0 and _is_query(request)}
     calls = []
     for number, (transaction, sender) in enumerate(zip(transactions, senders, strict=True)):
         committed_ns = _committed_ns(transaction)
@@ -303,12 +301,17 @@ def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) 
             call = Call(
                 request=request,
                 sender=sender,
+                is_sql=request.connection < 0 or request.server in sql_servers,
                 transaction=number,
                 committed_ns=None if request.is_error else committed_ns,
                 line=_best_frame(request, sent_by_frame),
             )
             calls.append(call)
     return sorted(calls, key=lambda call: call.at_ns)
+
+
+def _is_query(request: Request) -> bool:
+    return bool(sql_text.verb_of(request.text) and request.touches)  # Redis has a SELECT too, without a table
 
 
 def _ran_at_ns(request: Request) -> int:
