@@ -3,6 +3,7 @@
 import functools
 import sys
 from collections.abc import Callable
+from importlib.machinery import PathFinder
 from typing import Any
 
 from simharness.processes.guest.type_entries import replace_in_type
@@ -43,16 +44,40 @@ def after_import(name: str, change: Callable[[Any], object]) -> None:
                     break
             else:
                 return None
-            execute = spec.loader.exec_module
-
-            def execute_and_change(module: Any) -> None:
-                execute(module)
-                change(module)
-
-            spec.loader.exec_module = execute_and_change
+            _change_after_execution(spec, change)
             return spec
 
     if name in sys.modules:
         change(sys.modules[name])
     else:
         sys.meta_path.insert(0, Finder)
+
+
+def after_file_import(name: str, change: Callable[[Any], object]) -> None:
+    """Do the same as `after_import` for a module on `sys.path`, without changing the program's timing.
+
+    Python takes a lock for each finder in `sys.meta_path`. That reads the clock, which takes virtual
+    time in an executable. So this function wraps the standard finder instead of adding one.
+    """
+    if name in sys.modules:
+        change(sys.modules[name])
+        return
+    find_spec = PathFinder.find_spec
+
+    def find_and_change(_finder: type, fullname: str, path: Any = None, target: Any = None) -> Any:
+        spec = find_spec(fullname, path, target)
+        if fullname == name and spec is not None and spec.loader is not None:
+            _change_after_execution(spec, change)
+        return spec
+
+    PathFinder.find_spec = classmethod(find_and_change)  # type: ignore[assignment]  # a hook
+
+
+def _change_after_execution(spec: Any, change: Callable[[Any], object]) -> None:
+    execute = spec.loader.exec_module
+
+    def execute_and_change(module: Any) -> None:
+        execute(module)
+        change(module)
+
+    spec.loader.exec_module = execute_and_change

@@ -4,7 +4,7 @@
 job. A thread of a pool and a child task have no such frame, and often no line of the application
 either. There the walk continues in the code that has handed over the work.
 
-Nothing here makes a system call or hashes an object, so the program runs as it would without it.
+Nothing here makes a system call, so the program's timing is the same as without it.
 In `tracer/guest/`, `guest_origins.py` asks for the origins of network traffic, and
 `guest_statements.py` for the origins of SQLite statements.
 """
@@ -14,11 +14,12 @@ import concurrent.futures
 import sys
 from collections.abc import Iterator
 from functools import cache, partial
+from inspect import CO_COROUTINE
 from types import CoroutineType, FrameType
 from typing import Any, Final, NamedTuple
 from weakref import ref
 
-from simharness.processes.guest.hooks import after_import, before
+from simharness.processes.guest.hooks import after_file_import, before
 from simharness.processes.guest.waiters import await_chain
 from simharness.processes.shared.frames import SCRIPTS_DIRECTORY, SQL_LIBRARIES, CodeOrigin, SourceLine
 from simharness.support.project import installed_module, is_in_packages
@@ -48,13 +49,8 @@ _JOB_NAMES: Final = {
 }
 """By the module and function that run a job: the local variable, and then the attributes, that lead to its name."""
 _JOB_FUNCTIONS: Final = frozenset(function for _, function in _JOB_NAMES)
-_WORKER_LOOPS: Final = (
-    ("anyio._backends._asyncio", "run"),
-    ("aiosqlite.core", "run"),
-    ("aiosqlite.core", "_connection_worker_thread"),
-)
-"""The functions in which a thread works for a task, which waits for their variable `future`."""
-_WORKER_FUNCTIONS: Final = frozenset(function for _, function in _WORKER_LOOPS)
+_THREAD_BRIDGES: Final = ("anyio._backends._asyncio", "aiosqlite.core")
+"""Modules with their own threads. The frames of a thread and of the task that waits for it share a variable `future`."""
 _SUBMITTED_BY: Final = "_simharness_submitted_by"
 
 
@@ -76,7 +72,7 @@ def follow_handovers() -> None:
     """From now on, remember the origin of each task and of each call that is submitted to a pool."""
     before(concurrent.futures.Future, "__init__", _note_submission)
     before(asyncio.BaseEventLoop, "create_task", _note_task)
-    after_import("uvloop", lambda module: before(module.Loop, "create_task", _note_task))
+    after_file_import("uvloop", lambda module: before(module.Loop, "create_task", _note_task))
 
 
 def _note_submission(future: object, *_: object, **__: object) -> None:
@@ -108,24 +104,29 @@ def _callers(innermost: FrameType) -> Iterator[FrameType]:
     frame: FrameType | None = innermost
     while frame is not None:
         yield frame
-        if frame.f_code.co_name in _WORKER_FUNCTIONS and _function_of(frame) in _WORKER_LOOPS:
-            yield from reversed(_frames_awaiting(_future_of_worker(frame)))
+        is_coroutine = frame.f_code.co_flags & CO_COROUTINE
+        if not is_coroutine and (future := _bridge_future(frame)) is not None:
+            yield from reversed(_frames_awaiting(future))
             return
         frame = frame.f_back
 
 
-def _future_of_worker(frame: FrameType) -> object:
+def _bridge_future(frame: FrameType) -> "asyncio.Future[Any] | None":
+    """Return the frame's future, if the frame belongs to one of `_THREAD_BRIDGES`."""
+    if frame.f_globals.get("__name__") not in _THREAD_BRIDGES or "future" not in frame.f_code.co_varnames:
+        return None
     variables = frame.f_locals
     future = variables.get("future")
     if sys.version_info < (3, 13):
         variables.clear()  # a copy, which would keep the objects of this call alive while the thread is idle
-    return future
+    return future if isinstance(future, asyncio.Future) else None
 
 
-def _frames_awaiting(future: object) -> list[FrameType]:
-    for callback, _context in getattr(future, "_callbacks", None) or ():
-        if isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
-            return await_chain(task.get_coro())
+def _frames_awaiting(future: "asyncio.Future[Any]") -> list[FrameType]:
+    for task in asyncio.all_tasks(future.get_loop()):
+        frames = await_chain(task.get_coro())
+        if any(_bridge_future(frame) is future for frame in frames):
+            return frames
     return []
 
 
@@ -167,17 +168,13 @@ def _port_of(address: object) -> object:
 
 
 def _job_name(frame: FrameType) -> str:
-    if (path := _JOB_NAMES.get(_function_of(frame))) is None:
+    if (path := _JOB_NAMES.get((frame.f_globals.get("__name__", ""), frame.f_code.co_name))) is None:
         return ""
     variable, *attributes = path
     value = frame.f_locals.get(variable)
     for attribute in attributes:
         value = getattr(value, attribute, None)
     return value if isinstance(value, str) else ""
-
-
-def _function_of(frame: FrameType) -> tuple[str, str]:
-    return frame.f_globals.get("__name__", ""), frame.f_code.co_name
 
 
 @cache

@@ -16,7 +16,7 @@ from simharness.report.story.failure_history import History
 from simharness.report.story.fault_spans import faults_of
 from simharness.report.story.history_builder import LISTED_INFLUENCES, failure_history, peer_names
 from simharness.report.story.record_text import describe_event, is_command, seconds
-from simharness.report.story.requests import describe_request, requests_of
+from simharness.report.story.requests import describe_origin, describe_request, requests_of
 from simharness.report.story.run_report import RunReport
 from simharness.report.story.states import SampledStates, StateSpan, beliefs_of, sample_states, states_of
 from simharness.report.story.timeline import Timeline, TimeWindow
@@ -149,6 +149,7 @@ def render_page(
         history=None if failure is None else failure_history(timeline, samples, failure),
         requests=requests_of(run.messages),
         max_requests=_MAX_REQUESTS,
+        describe_origin=describe_origin,
         describe_request=describe_request,
         influence_count=len(timeline.influences),
         picture=picture,

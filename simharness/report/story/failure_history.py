@@ -2,7 +2,8 @@
 
 `history_builder.py` chooses the rows. Each row is printed in three columns: time, place and text.
 The brief layout is for the report that must fit one screen. It is narrower than the full layout,
-and allows two lines per row.
+and allows two lines per row. The origin of a request follows its text, in the brief layout only if
+it fits into those two lines.
 """
 
 from collections.abc import Sequence
@@ -39,6 +40,8 @@ class HistoryRow(NamedTuple):
     """How many requests, messages, events or faults the row covers. 0 for a row that only adds a remark."""
     rank: int = 0
     """A brief report drops the rows with the largest rank first."""
+    origin: str = ""
+    """The application's line that has sent a request, if that is known."""
 
 
 class History(NamedTuple):
@@ -107,10 +110,22 @@ def _format_rows(rows: Sequence[HistoryRow], *, is_brief: bool) -> list[str]:
         place = f"{printable(row.where)}:"
         prefix = f"{seconds(row.at_ns):>{time_width}}  {place:<{place_width}} "
         text_width = max(line_width - len(prefix), line_width // 2)
-        first, *rest = wrap_row(row, text_width)
+        first, *rest = _with_origin(wrap_row(row, text_width), row.origin, text_width, is_brief=is_brief)
         lines.append(prefix + first)
         lines.extend(" " * len(prefix) + line for line in rest)
     return lines
+
+
+def _with_origin(lines: list[str], origin: str, width: int, *, is_brief: bool) -> list[str]:
+    if not origin:
+        return lines
+    note = f"{_INDENT}[{printable(origin)}]"
+    *earlier, last = lines
+    if len(last) + len(note) <= width:
+        return [*earlier, last + note]
+    if is_brief and (earlier or len(note) > width):
+        return lines
+    return [*lines, note]
 
 
 def _wrap_brief(row: HistoryRow, width: int) -> list[str]:

@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 from simharness.report.story.failure_history import HistoryRow
 from simharness.report.story.record_text import describe_event, seconds
 from simharness.report.story.relevance import Ranked, Relevance, rank_requests
-from simharness.report.story.requests import MIN_REPEATS, Group, abbreviated, groups_of
+from simharness.report.story.requests import MIN_REPEATS, Group, abbreviated, describe_origin, groups_of
 from simharness.report.story.timeline import Timeline, distance_ns
 from simharness.search.program_report import is_routine
 from simharness.simulator.engine.call_trace import Request
@@ -84,6 +84,7 @@ def _group_rows(group: Group, order: Mapping[Request, int]) -> list[HistoryRow]:
             text=text,
             style="write" if can_write else "",
             records=len(group.times) * len(requests),
+            origin=describe_origin(first),
         )
         rows.append(row)
     return rows[-_MAX_ROWS // 2 :]  # so that two long transactions fit

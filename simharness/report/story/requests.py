@@ -132,6 +132,18 @@ def describe_request(request: Request) -> str:
     return text
 
 
+def describe_origin(request: Request) -> str:
+    """Return the application's line that has sent a request, and its job, as in `mail.py:12, job send_mail`."""
+    if request.origin is None:
+        return ""
+    parts = []
+    if request.origin.stack:
+        parts.append(str(request.origin.stack[-1]))
+    if request.origin.job:
+        parts.append(f"job {request.origin.job}")
+    return ", ".join(parts)
+
+
 def _outcome(request: Request) -> str:
     if request.reply:
         return request.reply

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from functools import wraps
 from typing import Any, Final
 
-from simharness.processes.guest.hooks import after_import, replace
+from simharness.processes.guest.hooks import after_file_import, replace
 from simharness.processes.guest.origins import current_origin, follow_handovers
 from simharness.processes.tracer.shared.guest_script import request
 
@@ -25,9 +25,11 @@ def install() -> None:
     """Announce the origins of all sends from now on."""
     follow_handovers()
     _watch(_socket.socket, ("send", "sendall", "sendmsg"), _announce_socket)
-    after_import("psycopg.pq", _watch_psycopg)
-    after_import("psycopg2.extensions", _watch_psycopg2)
-    after_import("uvloop", lambda module: _watch(module.loop.TCPTransport, ("write", "writelines"), _announce_uvloop))
+    after_file_import("psycopg.pq", _watch_psycopg)
+    after_file_import("psycopg2.extensions", _watch_psycopg2)
+    after_file_import(
+        "uvloop", lambda module: _watch(module.loop.TCPTransport, ("write", "writelines"), _announce_uvloop)
+    )
 
 
 def _watch_psycopg(module: Any) -> None:
@@ -80,8 +82,8 @@ def _announcing(method: Callable[..., Any], announce: Callable[[Any], None]) -> 
             return method(self, *args, **kwargs)
         except BaseException as error:
             # Hide this frame. Whether an outage excuses an error depends on the frame that raised it.
-            assert error.__traceback__ is not None
-            error.__traceback__ = error.__traceback__.tb_next
+            if error.__traceback__ is not None:
+                error.__traceback__ = error.__traceback__.tb_next
             raise
 
     return send
