@@ -9,6 +9,7 @@ from simharness.simulator.engine.call_trace import Message, Reading, Request
 from simharness.simulator.hosts.host import Wire
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.process_formats.interactions import RequestEffect
+from simharness.simulator.process_formats.origins import CodeLine, StatementOrigin
 from simharness.simulator.scenario.checks import Event, Trace
 from tests.processes.executable.support import scenario_of
 
@@ -174,3 +175,13 @@ def test_the_picture_opens_at_the_requests_around_the_first_fault():
     times = [1_000, 4_990, 5_010, 5_020, *range(6_000, 60_000, 1_000)]
     window = Timeline(run_of([request(ms, "GET /") for ms in times])).around(None, None)
     assert [message.sent_at_ns // MS for message in window.messages] == [4_990, 5_010, 5_020]
+
+
+def test_a_request_shows_its_line_and_job_where_there_is_room():
+    stack = (CodeLine("shop/tasks.py", 3, "send_mail"), CodeLine("shop/mail.py", 12, "mark_sent"))
+    origin = StatementOrigin(stack=stack, job="send_mail")
+    requests = [request(6_000, "DELETE FROM mails", origin=origin), request(6_001, "SET" + " x" * 90, origin=origin)]
+    assert "6.000 s api to db: DELETE FROM mails -> OK [shop/mail.py:12, job send_mail]" in story(requests)
+    history = history_of(run_of(requests), KINDS)
+    assert "\n".join(history_lines(history)).count("shop/mail.py:12") == 2
+    assert "\n".join(history_lines(history, is_brief=True)).count("shop/mail.py:12") == 1
