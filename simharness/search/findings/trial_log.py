@@ -351,9 +351,9 @@ def stack_of(request: Request) -> Sequence[CodeLine]:
     return request.origin.stack if request.origin else ()
 
 
-def _operations_by_frame(requests: Sequence[Request]) -> dict[CodeLine, set[tuple[str, ...]]]:
+def _operations_by_frame(requests: Sequence[Request]) -> dict[CodeLine, set[tuple[str, str]]]:
     """Return the kinds of calls that each frame sends, such as `("UPDATE", "orders")`."""
-    operations = defaultdict(set)
+    operations = defaultdict[CodeLine, set[tuple[str, str]]](set)
     for request in requests:
         if request.touches:
             for frame in stack_of(request):
@@ -361,7 +361,7 @@ def _operations_by_frame(requests: Sequence[Request]) -> dict[CodeLine, set[tupl
     return operations
 
 
-def _best_frame(request: Request, sent_by_frame: Mapping[CodeLine, set[tuple[str, ...]]]) -> CodeLine | None:
+def _best_frame(request: Request, sent_by_frame: Mapping[CodeLine, set[tuple[str, str]]]) -> CodeLine | None:
     """Return the frame that contains the SQL, or else the innermost frame that does not just pass a call on."""
     frames = list(_without_overrides(stack_of(request)))
     verb = sql_text.verb_of(request.text)
