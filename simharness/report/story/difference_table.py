@@ -10,9 +10,11 @@ from typing import Final, NamedTuple
 from simharness.report.story.requests import abbreviated
 from simharness.report.story.short_text import COLUMNS, cut
 from simharness.search.coverage.fault_coverage import counted
+from simharness.search.findings.sql_text import mentions
 from simharness.simulator.process_formats.consistency import Inconsistency, RowDifference
 
-_MIN_CELL_CHARS: Final = 13
+_MAX_BRIEF_ROWS: Final = 5
+_MIN_CELL_CHARS: Final = 11
 _SHORT_KEY: Final = " (id=1)"
 _GAP: Final = "  "
 
@@ -80,15 +82,30 @@ def _in_parentheses(values: Mapping[str, str]) -> str:
     return f" ({abbreviated(listed)})"
 
 
-def table_lines(table: Table, *, is_brief: bool) -> list[str]:
-    """Align a table. A brief one cuts keys and values to fit the screen, but never the name of a table or column."""
+def table_lines(table: Table) -> list[str]:
+    """Align a whole table."""
+    return _aligned(table, _widths(table)) if table else []
+
+
+def brief_table_lines(table: Table, main_table: str) -> list[str]:
+    """Align the first rows, and prefer those about `main_table`. This cuts keys and values, but no column's name."""
     if not table:
         return []
-    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
-    if is_brief:
-        widths = _narrowed(widths, [row[0] for row in table])
-    name_width, *value_widths = widths
+    heading, *rows = table
+    rows.sort(key=lambda row: not mentions(row[0], [main_table]))
+    shown = [heading, *rows[:_MAX_BRIEF_ROWS]]
+    lines = _aligned(shown, _narrowed(_widths(shown), [row[0] for row in shown]))
+    if len(rows) > _MAX_BRIEF_ROWS:
+        lines.append(f"({len(rows) - _MAX_BRIEF_ROWS} more in the full report)")
+    return lines
 
+
+def _widths(table: Table) -> list[int]:
+    return [max(map(len, column)) for column in zip(*table, strict=True)]
+
+
+def _aligned(table: Table, widths: Sequence[int]) -> list[str]:
+    name_width, *value_widths = widths
     lines = []
     for name, *values in table:
         short_name = name if len(name) <= name_width else f"{name[: name_width - len('...)')]}...)"

@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from textwrap import wrap
 from typing import Final, NamedTuple
 
-from simharness.report.story.difference_table import Table, difference_table, table_lines
+from simharness.report.story.difference_table import Table, brief_table_lines, difference_table, table_lines
 from simharness.report.story.requests import abbreviated
 from simharness.report.story.run_report import RunReport
-from simharness.report.story.short_text import COLUMNS, clipped, cut, height
+from simharness.report.story.short_text import COLUMNS, cut, height
 from simharness.report.story.trial_rows import ReportRow, rows_of
 from simharness.search.findings.cause import Cause, ProofStep
 from simharness.search.findings.diagnosis import cause_of
@@ -25,7 +25,6 @@ _DETAIL_CHARS: Final = COLUMNS - len(_INDENT)
 _FULL_CHARS: Final = 4 * COLUMNS
 _MAX_SENDER_CHARS: Final = 30
 _MIN_ROWS: Final = 8
-_MAX_TABLE_ROWS: Final = 7
 _MIN_OUTCOME_CHARS: Final = 12
 _LONG_SELECT_LIST: Final = re.compile(r"(?i)^( *SELECT )(?:(?! FROM ).){40,}(?= FROM )")
 _ASSIGNMENT: Final = re.compile(r"""(?P<column>\w+)["`]? ?= ?[^,]{,24}""")
@@ -93,9 +92,7 @@ class TrialReport(NamedTuple):
 
     def detail_lines(self, room: int | None = None) -> list[str]:
         """Return the details, in full or for about `room` rows of the screen. The caller indents them."""
-        table = table_lines(self.table, is_brief=room is not None)
-        if room is not None:
-            table = clipped(table, _MAX_TABLE_ROWS)
+        table = table_lines(self.table) if room is None else brief_table_lines(self.table, self.cause.table)
         lines = [*self.setting, *table, *self._fix_lines()]
         if room is None:
             lines += self._row_lines(self.rows, _FULL_CHARS)

@@ -15,6 +15,8 @@ from simharness.search.findings.proof import column_action, general_name, proof_
 from simharness.search.findings.trial_log import Call, TrialLog, changed_columns, table_name
 
 _DEADLOCK: Final = re.compile(r"(?i)deadlock (?:detected|found)")
+_CAN_GROW: Final = re.compile(r"'?(?:-?(?:0|[1-9]\d*)(?:\.\d+)?|[\[{].*)'?")
+"""A number or a JSON document. Digits with leading zeros are a code, not a number."""
 _REPLACES_VALUE: Final = re.compile(r"(?i)(?:SET|P?SETEX|HM?SET) ")
 """The Redis commands that overwrite a value."""
 
@@ -124,10 +126,10 @@ def _takes_locks(call: Call) -> bool:
 
 def lost_update(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
     """Recognise a write that overwrites a differing column with a value from before another sender's write."""
-    overwrites = list(_overwritten_columns(log, missed))
+    overwrites = [overwrite for overwrite in _overwritten_columns(log, missed) if overwrite.loses_a_change]
     if not overwrites:
         return _lost_value(log, missed)
-    # An ORM writes all columns, so equal values are weaker evidence. They also occur if both add to a counter.
+    # An ORM writes all columns, so equal values are weaker evidence.
     column, (read, lost), write = min(overwrites, key=lambda overwrite: overwrite.has_equal_values)
     return Cause(
         anomaly=Anomaly.LOST_UPDATE,
@@ -151,6 +153,11 @@ class _Overwrite(NamedTuple):
     @property
     def has_equal_values(self) -> bool:
         return self.missed.write.assignments[self.column] == self.write.assignments[self.column]
+
+    @property
+    def loses_a_change(self) -> bool:
+        """Equal values lose a change only if both have added something, as to a counter or a JSON list."""
+        return not self.has_equal_values or _CAN_GROW.fullmatch(self.write.assignments[self.column]) is not None
 
 
 def _overwritten_columns(log: TrialLog, missed: Sequence[MissedWrite]) -> Iterator[_Overwrite]:

@@ -110,6 +110,14 @@ def test_an_increment_in_sql_is_not_a_lost_update():
     assert cause_of(race(LOST_UPDATE.replace("n = 0", "n = n + 1"), N)).anomaly != "lost update"
 
 
+@pytest.mark.parametrize(
+    ("value", "anomaly"), [("120", "lost update"), ("'[1]'", "lost update"), ("'007'", "stale read")]
+)
+def test_equal_writes_are_a_lost_update_only_if_the_value_can_grow(value, anomaly):
+    script = LOST_UPDATE.replace("n = 5", f"n = {value}").replace("n = 0", f"n = {value}")
+    assert cause_of(race(script, N)).anomaly == anomaly
+
+
 def test_a_server_without_origins_gets_the_same_name():
     cause = cause_of(race(LOST_UPDATE, N, has_origins=False))
     assert [(step.sender, step.action) for step in cause.proof] == [
