@@ -9,8 +9,8 @@ from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from pathlib import PurePosixPath
 
-from simharness.processes.host.packets import MarkedWire
 from simharness.processes.net import segments
+from simharness.processes.protocols.marked_wire import MarkedWire
 from simharness.processes.shared.process_protocol import OriginMark, RawOrigin
 from simharness.simulator.hosts.host import Wire
 from simharness.simulator.process_formats.origins import CodeLine, StatementOrigin

@@ -13,7 +13,6 @@ import msgspec
 from simharness.processes.net.names import ADDRESS_LENGTH, HostNames
 from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.hosts.host import Wire
-from simharness.simulator.process_formats.origins import StatementOrigin
 from simharness.support.code_reference import load_reference
 
 TAG_LENGTH: Final = 3
@@ -27,13 +26,6 @@ class Packet(msgspec.Struct, frozen=True, gc=False):
 
     source: bytes
     data: bytes
-
-
-class MarkedWire(Wire, frozen=True, gc=False):
-    """The wire of a TCP packet, with origins for reports. The network carries only its tag and payload."""
-
-    origins: tuple[tuple[int, StatementOrigin | None], ...]
-    """Each origin, with the sequence number from which on the connection's data has it."""
 
 
 class Addresses:

@@ -17,12 +17,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from simharness.processes.host.packets import MarkedWire
 from simharness.processes.net.names import ADDRESS_LENGTH
 from simharness.processes.net.segments import ACK, FIN, PSH, RST, SYN, Segment, unwrap
 from simharness.processes.net.segments import decode as decode_packet
 from simharness.processes.net.stream import ETHERNET_DATA
 from simharness.processes.protocols.exchange import Exchange
+from simharness.processes.protocols.marked_wire import MarkedWire
 from simharness.processes.protocols.payloads import (
     DECODERS,
     Decoder,
