@@ -29,6 +29,7 @@ from simharness.search.service_rules.fault_blocks import forbidden_faults
 from simharness.search.service_rules.long_faults import timeout_ns
 from simharness.search.shrink import passes
 from simharness.search.shrink.origin import Choices, Provenance
+from simharness.services.consistency.accepted_file import AcceptedFindings
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.process_formats.service_test import ServiceTestDecl
 from simharness.simulator.scenario.mutations import RECORDER, ProcessSignal, Triggered
@@ -40,6 +41,7 @@ from simharness.simulator.scenario_files.loader import loads
 def update_for_test(
     scenarios: st.SearchStrategy[Scenario],
     drawn: Mapping[str, st.SearchStrategy[str]],
+    accepted: AcceptedFindings | None,
     saved: Scenario,
     provenance: Provenance | None,
 ) -> Scenario:
@@ -48,6 +50,7 @@ def update_for_test(
     Args:
         scenarios: The current test's scenarios, without faults.
         drawn: For each drawn argument, a strategy for its value as Python source.
+        accepted: The findings that are accepted now.
         saved: The scenario that failed.
         provenance: Holds the Hypothesis choices that produced `saved`, if they were stored.
 
@@ -59,13 +62,14 @@ def update_for_test(
     if saved.test is None or current.test is None:
         raise OutdatedError("it is not a service test's file")
 
+    trial = saved.test.consistency
     arguments = current.test.arguments | _still_drawable(saved.test.arguments, drawn, choices)
     test = replace(
         current.test,
         seed=saved.test.seed,
         latency_ns=saved.test.latency_ns,
         arguments=arguments,
-        consistency=saved.test.consistency,
+        consistency=accepted.applied_to(trial) if trial and accepted else trial,
     )
 
     scenario = _retarget_faults(saved, saved.test, test)

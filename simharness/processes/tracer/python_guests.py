@@ -234,7 +234,7 @@ def _describe_start(thread: Thread) -> dict[str, Any]:
     fields = {name: getattr(start, name) for name in names}
     fields["records_origins"] = start.records_origins
     fields["working_directory"] = start.template.working_directory
-    template_fields = {name: getattr(start.template, name) for name in ("imports", "settings_variables")}
+    template_fields = {name: getattr(start.template, name) for name in ("imports", "watched_variables")}
     fields["python"] = msgspec.to_builtins(start.python)
     fields["sidecar"] = msgspec.to_builtins(start.sidecar)
     return fields | template_fields
