@@ -60,7 +60,6 @@ def after_file_import(name: str, change: Callable[[Any], object]) -> None:
     """
     if name in sys.modules:
         change(sys.modules[name])
-        return
     find_spec = PathFinder.find_spec
 
     def find_and_change(_finder: type, fullname: str, path: Any = None, target: Any = None) -> Any:
