@@ -306,7 +306,8 @@ def stale_read(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
     suspects = [one for one in suspects if one.write.table in tables] or suspects
     if len({general_name(one.write) for one in suspects}) > 1:
         return None  # we cannot tell which read has mattered
-    suspect = max(suspects, key=lambda one: one.read.at_ns)
+    # The first harmful action matters, and the last read before it.
+    suspect = min(suspects, key=lambda one: (actions[one].at_ns, -one.read.at_ns))
     action = actions[suspect]
     if suspect.read.is_sql:
         fix = "lock the row when reading it, repeat the condition in the write, or use SERIALIZABLE."
