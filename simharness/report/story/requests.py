@@ -23,7 +23,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from simharness.report.story.record_text import seconds
-from simharness.simulator.engine.call_trace import Message, Request
+from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.interactions import RequestEffect
 from simharness.support.units import NS_PER_MS
 
@@ -100,15 +100,6 @@ class Group(NamedTuple):
             yield (request,), abbreviated(describe_request(shortened)) + suffix
 
 
-def requests_of(messages: Iterable[Message]) -> list[Request]:
-    """Return the requests in these messages, in the order in which they were sent."""
-    requests: list[Request] = []
-    for message in messages:
-        if message.reading and message.reading.requests:
-            requests.extend(message.reading.requests)
-    return requests
-
-
 def without_columns(text: str) -> str:
     """Replace a query's long column list with `...`. The reply names the columns anyway."""
     return _COLUMNS.sub("SELECT ... FROM ", text)
@@ -130,6 +121,18 @@ def describe_request(request: Request) -> str:
     if notes := _delivery_notes(request):
         text += f" ({'; '.join(notes)})"
     return text
+
+
+def describe_origin(request: Request) -> str:
+    """Return the application's line that has sent a request, and its job, as in `mail.py:12, job send_mail`."""
+    if request.origin is None:
+        return ""
+    parts = []
+    if request.origin.stack:
+        parts.append(str(request.origin.stack[-1]))
+    if request.origin.job:
+        parts.append(f"job {request.origin.job}")
+    return ", ".join(parts)
 
 
 def _outcome(request: Request) -> str:

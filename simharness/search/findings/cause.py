@@ -28,6 +28,8 @@ class ProofStep(msgspec.Struct, frozen=True, kw_only=True):
     action: str
     """What it does, such as `writes on_hold = true`."""
     statement: str = ""
+    outcome: str = ""
+    """The reply to the statement, or why it has none."""
     line: CodeLine | None = None
 
 
@@ -38,6 +40,8 @@ class Cause(msgspec.Struct, frozen=True, kw_only=True):
     """None if no name certainly fits."""
     table: str
     """The table on which the anomaly happens. Empty if that is unknown."""
+    request: str = ""
+    """For a partial write, the name of the request. Each handler that lacks a transaction is a bug of its own."""
     title: str
     """Such as `Lost update of ticket.on_hold`, or a plain description."""
     proof: tuple[ProofStep, ...] = ()
