@@ -14,9 +14,9 @@ from simharness.report.story.requests import abbreviated
 from simharness.report.story.run_report import RunReport
 from simharness.report.story.short_text import COLUMNS, cut, height
 from simharness.report.story.trial_rows import ReportRow, rows_of
-from simharness.search.findings.cause import Cause, ProofStep
 from simharness.search.findings.diagnosis import cause_of
 from simharness.search.findings.trial_log import TrialLog, read_trial
+from simharness.search.trial_cause import Cause, ProofStep
 from simharness.simulator.engine.call_trace import requests_of
 from simharness.support.safe_repr import printable
 

@@ -6,9 +6,9 @@ anomaly in that log. A wrong name is worse than none, so a trial that fits no pa
 
 from simharness.search.failures import Failure
 from simharness.search.findings import races
-from simharness.search.findings.cause import Cause
 from simharness.search.findings.partial_writes import partial_write
 from simharness.search.findings.trial_log import TrialLog, read_trial
+from simharness.search.trial_cause import Cause
 from simharness.simulator.engine.call_trace import CallTrace, read_messages, requests_of
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.run import simulate

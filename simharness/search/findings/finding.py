@@ -9,7 +9,7 @@ from typing import Final
 
 from simharness.search.coverage.fault_coverage import counted
 from simharness.search.failures import Failure
-from simharness.search.findings.cause import Anomaly, Cause
+from simharness.search.trial_cause import Anomaly, Cause
 from simharness.simulator.process_formats.consistency import Difference
 from simharness.simulator.process_formats.origins import CodeLine
 

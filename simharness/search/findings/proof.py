@@ -4,9 +4,9 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from simharness.search.findings.cause import ProofStep
 from simharness.search.findings.sql_text import short_sql
 from simharness.search.findings.trial_log import Call
+from simharness.search.trial_cause import ProofStep
 
 _ID: Final = re.compile(r"(?<=[:/._-])(?:\d+|(?=[\w-]*[\dA-Z])[\w-]{16,})(?![\w-])")
 """The part of a key that differs between objects, as in `user:7`."""

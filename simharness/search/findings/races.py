@@ -10,9 +10,9 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from simharness.search.findings import sql_text
-from simharness.search.findings.cause import Anomaly, Cause
 from simharness.search.findings.proof import column_action, general_name, proof_step, write_action
 from simharness.search.findings.trial_log import Call, TrialLog, changed_columns, table_name
+from simharness.search.trial_cause import Anomaly, Cause
 
 _DEADLOCK: Final = re.compile(r"(?i)deadlock (?:detected|found)")
 _CAN_GROW: Final = re.compile(r"'?(?:-?(?:0|[1-9]\d*)(?:\.\d+)?|[\[{].*)'?")
