@@ -97,7 +97,7 @@ class SerialAnswers(NamedTuple):
     def _has_too_many_successes(self, actual: Answers) -> bool:
         if self.is_repeated_delete:
             return False
-        counters = [_count_successes, partial(self._count_wins, answer_text)]
+        counters: list[Callable[[Answers], int]] = [_count_successes, partial(self._count_wins, answer_text)]
         if self.is_follower_refused:
             counters.append(partial(self._count_wins, _text_with_body))
         return any(count(actual) > max(map(count, self._orders)) for count in counters)
