@@ -1,17 +1,23 @@
 """Examples begin from a snapshot of their start, and cold runs confirm them."""
 
+import pickle
+from contextlib import nullcontext
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
 from simharness.processes.executable.tracer_process import TracerProcess
 from simharness.processes.tracer.shared.protocol import Boot
-from simharness.search import judge_run
+from simharness.search import judge_run, session_options
 from simharness.search.coverage.fault_coverage import fault_coverage
-from simharness.search.determinism import process_comparison
+from simharness.search.determinism import final_check, process_comparison
 from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.judge_run import judge_example, run_example
-from simharness.search.options import CI
+from simharness.search.options import CI, Options
 from simharness.search.result import SearchResult
+from simharness.services.consistency.conductor import TrialConductor
+from simharness.services.consistency.serial_runs import Prepared, SerialRuns
 from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.engine.execution import DEFAULT_LIMITS
 from simharness.simulator.plugins.registry import KINDS
@@ -23,6 +29,7 @@ from simharness.support.run_context.process_snapshots import (
     drop_snapshots,
     using_snapshots,
 )
+from simharness.support.run_context.recording import Recording, using_recording
 from tests.processes.executable.support import scenario_of as executables
 from tests.processes.executable.support import shell, what_is_missing
 from tests.services.apps import copied, prepared
@@ -61,6 +68,46 @@ def test_ci_repeats_more_examples_and_dev_one_even_without_a_reuse(monkeypatch: 
     monkeypatch.setattr(judge_run, "_difference", lambda *_: "another event")
     stats, failure = search_of(copied.counts_from_the_start, examples=1)
     assert (stats.snapshots.reused, stats.determinism.second_runs, failure.kind) == (0, 1, "nondeterminism")
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("_tracer")
+@pytest.mark.parametrize(("comparison", "cold_runs"), [(Comparison(), 0), (Comparison(left_out="no result"), 1)])
+def test_a_new_process_that_agrees_is_the_second_run(
+    comparison: Comparison, cold_runs: int, tmp_path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    repeated = []
+    monkeypatch.setattr(final_check, "compare_processes", lambda *_, **__: comparison)
+    for module in (final_check, judge_run):
+        monkeypatch.setattr(module, "check_cold", lambda example, *_: repeated.append(example))
+    caller = session_options.Caller(root=tmp_path, key="key", fixtures=(), compares_processes=True)
+    with session_options.using(Options(seed=0, examples=5)) as session:
+        monkeypatch.setattr(session, "around_search", lambda _: nullcontext(caller))
+        copied.counts_from_the_start()
+        determinism = session.stats("counts_from_the_start").determinism
+    assert (len(repeated), determinism.second_runs) == (cold_runs, 1)
+    assert determinism.reference.snapshots.is_reused
+
+
+def test_a_new_process_gets_the_serial_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    scenario = scenario_of(prepared.as_programs)
+    recording = Recording()
+    with using_recording(recording):
+        SerialRuns(scenario, lambda *_: []).observe(None, lambda: Prepared(TrialConductor()))
+
+    def simulate_trial(loaded, *_, **__):
+        SerialRuns(loaded, lambda *_: []).observe(None, lambda: pytest.fail("a serial run is repeated"))
+        return SimpleNamespace(abort=None, verdicts=(), records=())
+
+    def in_new_processes(function, seeds):
+        return [pickle.loads(pickle.dumps(function))() for _ in seeds]  # noqa: S301  # our own data
+
+    monkeypatch.setattr(process_comparison, "simulate", simulate_trial)
+    monkeypatch.setattr(process_comparison, "_in_new_processes", in_new_processes)
+    comparison = process_comparison.compare_processes(
+        scenario, DEFAULT_LIMITS, has_failed=False, attachments=recording.attachments
+    )
+    assert comparison == Comparison()
 
 
 @pytest.mark.slow

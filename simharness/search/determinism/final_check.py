@@ -22,6 +22,7 @@ from simharness.search.result import DeterminismChecks
 from simharness.search.session_options import Caller, Session
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.run_context.attachments import Attachments
 from simharness.support.run_context.source_watch import require_same_sources
 
 
@@ -45,12 +46,14 @@ class FinalCheck:
         if largest is None:
             return None
         reference = checks.reference
-        comparison = self._compare(largest, has_failed=False, known=reference.run if reference else None)
-        # Rerun in this process too if no example has run twice yet, or if the comparison had no
-        # result. That happens when only our own run differs, which its snapshot may have caused.
-        if reference and (checks.second_runs == 0 or comparison.left_out):
+        known = reference.run if reference else None
+        comparison = self._compare(largest, has_failed=False, known=known, attachments=checks.largest_attachments)
+        if reference and (checks.second_runs == 0 or reference.snapshots.is_reused or comparison.left_out):
             checks.second_runs += 1
-            if failure := check_cold(reference, session.kinds, session.test_id):
+            # A new process that agrees has been the second run. Otherwise rerun in this process, which
+            # tells whether the snapshot or the system is to blame.
+            is_confirmed = self._compares_processes and not (comparison.lines or comparison.left_out)
+            if not is_confirmed and (failure := check_cold(reference, session.kinds, session.test_id)):
                 return failure
         if not comparison.lines:
             return None
@@ -80,13 +83,24 @@ class FinalCheck:
             return failure
         return replace(failure, differs=(f"in a larger example, {lines[0]}", *lines[1:]))
 
-    def _compare(self, scenario: Scenario, *, has_failed: bool, known: Run | None = None) -> Comparison:
+    @property
+    def _compares_processes(self) -> bool:
+        return self.caller is not None and self.caller.compares_processes
+
+    def _compare(
+        self, scenario: Scenario, *, has_failed: bool, known: Run | None = None, attachments: Attachments | None = None
+    ) -> Comparison:
         """Call `compare_processes`, unless the calling test has opted out."""
-        if self.caller is None or not self.caller.compares_processes:
+        if self.caller is None or not self._compares_processes:
             return Comparison()
         self.session.observer.comparing(self.test.name)
         comparison = compare_processes(
-            scenario, self.test.limits, has_failed=has_failed, fixtures=self.caller.fixtures, known=known
+            scenario,
+            self.test.limits,
+            has_failed=has_failed,
+            fixtures=self.caller.fixtures,
+            known=known,
+            attachments=attachments,
         )
         require_same_sources()
         self.checks.why_not_compared = comparison.left_out

@@ -31,6 +31,8 @@ from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.errors import OutsideError
 from simharness.support.process_state import signals_blocked
+from simharness.support.run_context.attachments import Attachments
+from simharness.support.run_context.recording import Recording, using_recording
 from simharness.support.safe_repr import describe_exception
 from simharness.support.worker_process import HASH_SEED, WorkerProcess, WorkerSetup, result_of
 
@@ -75,7 +77,13 @@ def uses_own_hosts(scenario: Scenario) -> bool:
 
 
 def compare_processes(
-    scenario: Scenario, limits: Limits, *, has_failed: bool, fixtures: Iterable[str] = (), known: Run | None = None
+    scenario: Scenario,
+    limits: Limits,
+    *,
+    has_failed: bool,
+    fixtures: Iterable[str] = (),
+    known: Run | None = None,
+    attachments: Attachments | None = None,
 ) -> Comparison:
     """Run a scenario in new processes, and return how their events differ.
 
@@ -87,6 +95,8 @@ def compare_processes(
         fixtures: The test's user-defined fixtures. They may patch own hosts, in which case a new
             process would run different code, so the comparison is skipped.
         known: An existing run of the scenario. Without own hosts, it saves one new process.
+        attachments: Those of an existing run's recording. They save the new processes the runs
+            that only prepare this one, such as the serial runs of a consistency check.
     """
     has_own_hosts = uses_own_hosts(scenario)
     if not has_own_hosts and all(peer.kind not in PROCESS_KINDS for peer in scenario.peers):
@@ -94,7 +104,7 @@ def compare_processes(
     if has_own_hosts and (names := ", ".join(fixtures)):
         return Comparison(left_out=f"{_NOT_COMPARED}: a new process would run without the fixture {names}")
     try:
-        return _run_comparisons(scenario, limits, has_failed=has_failed, known=known)
+        return _run_comparisons(scenario, limits, attachments, has_failed=has_failed, known=known)
     except OutsideError:
         raise
     except TimeoutError:
@@ -103,14 +113,16 @@ def compare_processes(
         return Comparison(left_out=f"{_NOT_COMPARED}: {describe_exception(error)}")
 
 
-def _run_comparisons(scenario: Scenario, limits: Limits, *, has_failed: bool, known: Run | None) -> Comparison:
+def _run_comparisons(
+    scenario: Scenario, limits: Limits, attachments: Attachments | None, *, has_failed: bool, known: Run | None
+) -> Comparison:
     # A new process cannot find these kinds by name, so send them along.
     local_kinds = [kind for kind in map(KINDS.get, kinds_only_this_process_knows(scenario)) if kind is not None]
     scenario_toml = emit(scenario)
     load_kinds = partial(_load_kinds, pickle.dumps(local_kinds))
 
     def run_with(hash_seeds: Iterable[int]) -> list[_Run]:
-        return _in_new_processes(partial(_run_scenario, scenario_toml, load_kinds, limits), hash_seeds)
+        return _in_new_processes(partial(_run_scenario, scenario_toml, load_kinds, limits, attachments), hash_seeds)
 
     seed_variable = os.environ.get(HASH_SEED, "")
     is_seed_fixed = seed_variable.isdigit()
@@ -200,8 +212,10 @@ def _load_kinds(local_kinds: bytes) -> Kinds:
     return kinds
 
 
-def _run_scenario(text: str, load_kinds: Callable[[], Kinds], limits: Limits) -> _Run:
+def _run_scenario(text: str, load_kinds: Callable[[], Kinds], limits: Limits, attachments: Attachments | None) -> _Run:
     kinds = load_kinds()
-    run = simulate(loads(text, kinds), kinds, limits=limits, catch_abort=True)
+    # The recording has no replies, so all processes of this run are real.
+    with using_recording(Recording(attachments=attachments or Attachments())):
+        run = simulate(loads(text, kinds), kinds, limits=limits, catch_abort=True)
     fails = run.abort is not None or any(verdict.outcome == "Fail" for verdict in run.verdicts)
     return _Run([*event_lines(run.records)], fails)

@@ -28,6 +28,7 @@ from simharness.simulator.process_formats.consistency import ConsistencyTrial, T
 from simharness.simulator.process_formats.service_test import replica_ids
 from simharness.simulator.scenario.mutations import Triggered
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario_files.emit import emit
 from simharness.support.errors import ArgumentError
 from simharness.support.run_context.debugging import debugging
 from simharness.support.run_context.process_snapshots import using_snapshots
@@ -69,9 +70,10 @@ class SerialRuns:
         self._shared_cache = shared_cache()
         self._recorded_cache = recorded_cache()
         self._shared_cache.update(self._recorded_cache)  # a replay brings its serial runs with it
-        peers = [(peer.id, sorted(peer.kind_config.items())) for peer in scenario.peers]
-        inputs = (scenario.seed, scenario.default_link, scenario.links, peers, self._test)
-        self._scenario_digest = hashlib.sha256(repr(inputs).encode()).digest()
+        # Hash the text, which stays the same when a second run loads the scenario from TOML. The name
+        # and the timeout vary between the runs of one check.
+        text = emit(replace(self.scenario, name="", duration_ns=0))
+        self._scenario_digest = hashlib.sha256(text.encode()).digest()
 
     # --- the recorded requests ---------------------------------------------------------------------------------------
 
