@@ -32,9 +32,9 @@ def family_clock() -> Callable[[], float]:
     return lambda: struct.unpack("Q", os.read(descriptor, 8))[0] / 1e9
 
 
-def resources() -> dict[str, int]:
-    """Return the processes, descriptors and proportional memory of this process and its descendants, and their disk usage."""
-    family, used = [os.getpid()], {"processes": 0, "descriptors": 0, "memory_kib": 0}
+def family_resources(root_pid: int) -> dict[str, int]:
+    """Return the processes, descriptors and proportional memory of a process and its descendants."""
+    family, used = [root_pid], {"processes": 0, "descriptors": 0, "memory_kib": 0}
     for pid in family:
         folder = Path(f"/proc/{pid}")
         try:
@@ -44,6 +44,12 @@ def resources() -> dict[str, int]:
         except (OSError, IndexError):  # it has ended
             continue
         used["processes"] += 1
+    return used
+
+
+def resources() -> dict[str, int]:
+    """Return the `family_resources` of this process, and its disk usage."""
+    used = family_resources(os.getpid())
     sizes = subprocess.run(["du", "-skc", ".", tempfile.gettempdir()], check=False, capture_output=True).stdout
     return used | {"disk_kib": int(sizes.split()[-2])}
 
@@ -57,6 +63,8 @@ class Timing:
         """Those without a new failure."""
         self.failures: list[tuple[int, str]] = []
         """The number of the example and the kind of each new failure."""
+        self.judged_s: list[float] = []
+        """The CPU time at the end of each example, whether it has passed or failed."""
         self.found_s = 0.0
         self.reports_s: list[float] = []
         """The CPU time from each new failure until its report."""
@@ -71,10 +79,12 @@ class Timing:
 
         def searching(*arguments) -> None:
             show(*arguments)
+            self.judged_s.append(self.clock())
             self.examples.append(self.now() | (resources() if len(self.examples) % 50 == 49 else {}))
 
         def found(failure) -> None:
             self.found_s = self.clock()
+            self.judged_s.append(self.found_s)
             save(failure)
 
         def failed(failure) -> None:
@@ -92,4 +102,4 @@ if __name__ == "__main__":
 
     status = pytest.main(["-q", "-p", "no:cacheprovider", *sys.argv[2:]], plugins=[timing])
     result = {"status": status, "examples": timing.examples, "failures": timing.failures, "reports_s": timing.reports_s}
-    Path(sys.argv[1]).write_text(json.dumps(result | timing.now()))
+    Path(sys.argv[1]).write_text(json.dumps(result | {"judged_s": timing.judged_s} | timing.now()))
