@@ -69,30 +69,36 @@ class SerialAnswers(NamedTuple):
     is_follower_refused: bool = False
     """Whether in both orders only the first request changes the state. The body may then be what tells them apart."""
 
-    def difference(self, actual: Answers, *, checks_errors: bool = True) -> AnswerDifference | None:
-        """Return how the answers of a race are impossible in a serial order, or None if they are possible."""
-        subject = self._new_server_error(actual) if checks_errors else ""
-        if not subject and self._has_too_many_successes(actual):
-            subject = "too many successes"
-        if not subject:
-            return None
+    def differences(self, actual: Answers, explained_failures: int = 0) -> list[AnswerDifference]:
+        """Return each way in which the answers of a race are impossible in a serial order.
+
+        Up to `explained_failures` failed answers are left out.
+        """
+        subjects = self._new_server_errors(actual)[explained_failures:]
+        if self._has_too_many_successes(actual):
+            subjects.append("too many successes")
         rows = (actual, self.first_leads, self.second_leads)
         texts = [[answer_text(answer) for answer in answers] for answers in rows]
         if texts[0] in texts[1:]:  # only the bodies differ
             texts = [[_text_with_body(answer)[:_MAX_SHOWN_CHARS] for answer in answers] for answers in rows]
-        return AnswerDifference(subject=subject, actual=texts[0], serial=texts[1:])
+        return [
+            AnswerDifference(subject=subject, actual=texts[0], serial=texts[1:]) for subject in dict.fromkeys(subjects)
+        ]
 
     @property
     def _orders(self) -> list[Answers]:
         return [self.first_leads, self.second_leads, *self.settled]
 
-    def _new_server_error(self, actual: Answers) -> str:
+    def _new_server_errors(self, actual: Answers) -> list[str]:
+        """Return a subject for each failed answer. Missing answers come last: an exception rarely explains those."""
+        statuses = []
         for index, answer in enumerate(actual):
             serial_statuses = [answers[index].status for answers in self._orders]
             is_server_error = is_failure(answer.status) and answer.status != HTTPStatus.SERVICE_UNAVAILABLE
             if is_server_error and answer.status not in serial_statuses:
-                return "no answer" if answer.status == NO_ANSWER else f"status {answer.status}"
-        return ""
+                statuses.append(answer.status)
+        statuses.sort(key=lambda status: status == NO_ANSWER)
+        return ["no answer" if status == NO_ANSWER else f"status {status}" for status in statuses]
 
     def _has_too_many_successes(self, actual: Answers) -> bool:
         if self.is_repeated_delete:

@@ -27,7 +27,12 @@ from simharness.services.shared.world_requests import (
 )
 from simharness.simulator.engine.records import EventRecord, Record
 from simharness.simulator.hosts.host import Send
-from simharness.simulator.process_formats.consistency import ACCEPTED_ERROR, INCONSISTENCY, Inconsistency
+from simharness.simulator.process_formats.consistency import (
+    ACCEPTED_ERROR,
+    INCONSISTENCY,
+    STATE_COMPARED,
+    Inconsistency,
+)
 from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, Excuse
 from simharness.simulator.process_formats.service_test import (
     FAULTS_BEGAN,
@@ -71,6 +76,8 @@ class TrialConductor:
         self._seen = Observation()
         self._allowed_in_a_row = 0
         self._inconsistency: Inconsistency | None = None
+        self._has_compared_state = False
+        self._accepted_error_count = 0
 
     def forward(self, peer: str, send: Send) -> Send:
         """Return a packet of a peer, or what is sent in its place."""
@@ -113,7 +120,7 @@ class TrialConductor:
 
     def _judge_last_read(self, oracle: Oracle) -> StateReply:
         seen = self._seen
-        inconsistency, accepted = oracle.judge(seen.last, has_error=self._has_new_error)
+        inconsistency, accepted = oracle.judge(seen.last, explained_failures=self._explained_failures)
         if inconsistency is not None:
             self._allowed_in_a_row = 0
             can_heal = bool(inconsistency.serial)  # background work may still repair the state, but not an answer
@@ -133,13 +140,24 @@ class TrialConductor:
         )
 
     @property
-    def _has_new_error(self) -> bool:
-        """Whether a service has had an unhandled error that no serial run has."""
-        return self.oracle is not None and any(error not in self.oracle.errors for error in self._seen.errors)
+    def _new_errors(self) -> list[UnhandledError]:
+        """The unhandled errors of services that no serial run has."""
+        if self.oracle is None:
+            return []
+        return [error for error in self._seen.errors if error not in self.oracle.errors]
+
+    @property
+    def _explained_failures(self) -> int:
+        """How many failed answers the unhandled errors account for. An accepted error excuses only one."""
+        if len(self._new_errors) > self._accepted_error_count:  # the trial fails anyway
+            return len(self._seen.last.answers)
+        return self._accepted_error_count
 
     def review(self, peer: str, event: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the event to record in place of this one."""
         kind = event["kind"]
+        if peer == TEST_PEER and kind == STATE_COMPARED:
+            self._has_compared_state = True
         if peer == TEST_PEER and kind == TEST_RETURNED and (reason := self._why_untested()):
             return {"kind": TEST_REJECTED, "cause": Rejection.NOTHING_TO_JUDGE.value, "reason": reason}
         if kind not in (PROGRAM_FAILED, PROGRAM_ERROR_TOLERATED) or not self._recorder.has_cut:
@@ -152,8 +170,9 @@ class TrialConductor:
             return self._review_service_error(event)
         if self._inconsistency is not None:
             return {**event, INCONSISTENCY: msgspec.to_builtins(self._inconsistency)}
-        if self._seen.reads and self._is_accepted(event):  # as when a service never recovers
-            return {"kind": TEST_RETURNED, ACCEPTED_ERROR: program_failure_label(event)}
+        # An error of the test peer ends the run, so accepting an earlier one would skip the comparison.
+        if self._has_compared_state and self._is_accepted(event):  # as when a service never recovers
+            return self.review(peer, {"kind": TEST_RETURNED, ACCEPTED_ERROR: program_failure_label(event)})
         return event
 
     def _is_accepted(self, error: Mapping[str, Any]) -> bool:
@@ -169,6 +188,7 @@ class TrialConductor:
         if self.oracle and error in self.oracle.errors:
             return {**event, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.ALSO_SERIAL.value}
         if self._is_accepted(event):
+            self._accepted_error_count += 1
             label = program_failure_label(event)
             return {**event, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.ACCEPTED.value, ACCEPTED_ERROR: label}
         return event
@@ -176,7 +196,7 @@ class TrialConductor:
     def _why_untested(self) -> str:
         if self.is_trial and not self._seen.reads:
             return f"the test no longer sends these requests inside `{CHECK}`"
-        if self.is_vacuous and not self._has_new_error:
+        if self.is_vacuous and not self._new_errors:
             return f"these requests no longer change the state. They answered {self._seen.last.statuses}"
         return ""
 

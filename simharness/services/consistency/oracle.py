@@ -68,15 +68,15 @@ class Oracle:
         responses = {table: TableChanges(added=rows) for table, rows in rows_by_table.items()}
         return read.state | without_ignored(responses, self.ignore)
 
-    def judge(self, read: StateRead, *, has_error: bool = False) -> Verdict:
+    def judge(self, read: StateRead, *, explained_failures: int = 0) -> Verdict:
         """Compare one read of a trial with the serial runs.
 
-        With `has_error`, a service has had an unhandled error, which is judged by itself and explains a server error.
+        `explained_failures` is the number of failed answers that are due to unhandled errors, which are judged by themselves.
         """
         results = self._compare_states(read)
         state_subjects = _subjects(results[0])
-        answers = self.answers and self.answers.difference(read.answers, checks_errors=not has_error)
-        answer_subjects = [answers.subject] if answers else []
+        answers = self.answers.differences(read.answers, explained_failures) if self.answers else []
+        answer_subjects = [difference.subject for difference in answers]
         accepted = [subject for subject in state_subjects + answer_subjects if subject in self.accepted]
         wrong_state = self._new(state_subjects)
         wrong_answers = self._new(answer_subjects)
@@ -87,11 +87,11 @@ class Oracle:
             statuses=read.statuses,
             fault=self.fault,
             serial=self._for_report(results) if wrong_state else [],
-            answers=answers if wrong_answers else None,
+            answers=next((difference for difference in answers if difference.subject in wrong_answers), None),
             differences=wrong_state + wrong_answers,
             accepted=accepted,
             # A wrong state says more than the answers, and usually has the same cause.
-            signature=f"{self.title}: {', '.join(wrong_state or wrong_answers)}",
+            signature=f"{self.title}: {', '.join(wrong_state or wrong_answers[:1])}",
         )
         return Verdict(inconsistency, accepted)
 

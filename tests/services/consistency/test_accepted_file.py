@@ -5,11 +5,17 @@ from pathlib import Path
 import pytest
 
 from simharness.services.consistency.accepted_file import AcceptedFindings
-from simharness.simulator.process_formats.consistency import ConsistencyTrial, Difference
+from simharness.services.consistency.answers import SerialAnswers
+from simharness.services.consistency.conductor import TrialConductor
+from simharness.services.consistency.oracle import Allowed, Oracle
+from simharness.services.shared.consistency_script import CheckOptions, HttpAnswer
+from simharness.services.shared.world_requests import ReportState
+from simharness.simulator.process_formats.consistency import STATE_COMPARED, ConsistencyTrial, Difference
 from simharness.support.errors import InputError
 
 LOST_VIEW = Difference("POST /view twice", "members.data.views")
 ERROR = Difference("POST /a with POST /b", 'KeyError at app.py: row["id"]', is_error=True)
+FAILED = {"kind": "ProgramFailed", "signature": "KeyError"}
 ENTRY = '[[accepted]]\ntest = "test_a"\nrequests = "POST /view twice"\n'
 
 
@@ -54,3 +60,46 @@ def test_a_malformed_file_is_never_overwritten(tmp_path: Path, content: bytes, m
     with pytest.raises(InputError, match=r"test_shop\.accepted\.toml") as error:
         accepted.append([("A title", [LOST_VIEW])])
     assert (message in str(error.value), accepted.path.read_bytes()) == (True, content)
+
+
+def conductor_accepting(*subjects: str) -> TrialConductor:
+    """Return the conductor of a race that accepts the error `FAILED` and these differences."""
+    served = [HttpAnswer(200), HttpAnswer(200)]
+    oracle = Oracle(
+        title="POST /a twice",
+        names=["POST /a", "POST /a"],
+        accepted=subjects,
+        accepted_errors=["KeyError"],
+        allowed=[Allowed((0, 1), {})],
+        answers=SerialAnswers(served, served),
+    )
+    conductor = TrialConductor(oracle=oracle)
+    conductor._recorder.has_cut = True
+    conductor._seen.options = CheckOptions(
+        ignore=[], allow_no_effect=[], settle_ms=1, races=True, faults=True, observes=False, sql_servers=[]
+    )
+    return conductor
+
+
+def new_subjects(conductor: TrialConductor, *statuses: int) -> list[str]:
+    reply = conductor._take_state(ReportState([HttpAnswer(status) for status in statuses], b"{}", 0))
+    return reply.inconsistency.differences if reply.inconsistency else []
+
+
+def test_an_accepted_status_does_not_hide_a_hang() -> None:
+    assert new_subjects(conductor_accepting("status 500"), 500, 0) == ["no answer"]
+
+
+@pytest.mark.parametrize(("statuses", "subjects"), [((200, 500), []), ((0, 200), []), ((0, 500), ["no answer"])])
+def test_an_accepted_error_excuses_one_failed_answer(statuses: tuple[int, int], subjects: list[str]) -> None:
+    conductor = conductor_accepting()
+    conductor.review("web", FAILED)
+    assert new_subjects(conductor, *statuses) == subjects
+
+
+def test_an_error_of_the_test_is_accepted_only_after_the_comparison() -> None:
+    conductor = conductor_accepting()
+    new_subjects(conductor, 200, 200)  # the first of several reads
+    assert conductor.review("test", FAILED) == FAILED
+    conductor.review("test", {"kind": STATE_COMPARED})
+    assert conductor.review("test", FAILED)["accepted_error"] == "KeyError"

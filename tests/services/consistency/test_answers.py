@@ -35,14 +35,14 @@ def post(path: str, response: bytes = b"") -> HttpRequest:
     ],
 )
 def test_the_answers_to_a_request_that_is_sent_twice(serial, race, subject) -> None:
-    difference = SerialAnswers(answers(*serial), answers(*serial[::-1])).difference(answers(*race))
-    assert (difference and difference.subject) == subject
+    differences = SerialAnswers(answers(*serial), answers(*serial[::-1])).differences(answers(*race))
+    assert [difference.subject for difference in differences] == ([subject] if subject else [])
 
 
 def test_one_delete_may_succeed_twice() -> None:
     serial = SerialAnswers(answers(204, 404), answers(404, 204), is_repeated_delete=True)
-    assert serial.difference(answers(204, 204)) is None
-    assert serial.difference(answers(204, 500)) is not None
+    assert not serial.differences(answers(204, 204))
+    assert serial.differences(answers(204, 500))
 
 
 @pytest.mark.parametrize(
@@ -77,13 +77,13 @@ def test_a_longer_list_rebinds_no_id() -> None:
 
 def test_a_race_may_answer_as_if_the_background_work_had_ended() -> None:
     serial = SerialAnswers(answers(202, 409), answers(409, 202), settled=[answers(202, 202)])
-    assert serial.difference(answers(202, 202)) is None
+    assert not serial.differences(answers(202, 202))
 
 
 @pytest.mark.parametrize("is_follower_refused", [False, True])
 def test_a_refusal_may_show_only_in_the_body(is_follower_refused) -> None:
     won, lost = HttpAnswer(200, body=b'{"ok": true}'), HttpAnswer(200, body=b'{"ok": false}')
     serial = SerialAnswers([won, lost], [lost, won], is_follower_refused=is_follower_refused)
-    difference = serial.difference([won, won])
-    assert (difference and difference.actual) == (['200 {"ok": true}'] * 2 if is_follower_refused else None)
-    assert serial.difference([lost, won]) is None
+    shown = [difference.actual for difference in serial.differences([won, won])]
+    assert shown == ([['200 {"ok": true}'] * 2] if is_follower_refused else [])
+    assert not serial.differences([lost, won])

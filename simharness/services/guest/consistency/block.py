@@ -195,6 +195,7 @@ class ConsistencyBlock:
         if found := reply.inconsistency:
             self._add_finding(found.signature, found.headline)
             return
+        self._check_claims()  # an accepted error may end the run at any of the steps below
         record(STATE_COMPARED, accepted=reply.accepted)
         if script.pacing is Pacing.RETRYING:  # the state may be right although a service never came back
             self._wait_for_recovery()
@@ -202,7 +203,7 @@ class ConsistencyBlock:
                 signature = f"{reply.stuck_request} under a fault: every retry fails"
                 self._add_finding(signature, f"{signature}, although the state is right")
                 return
-        self._check_claims()
+            self._check_claims()
         record_return()
 
     def _add_finding(self, signature: str, message: str) -> None:
