@@ -89,7 +89,8 @@ def _differs_in_sql(log: TrialLog) -> bool:
 
 def deadlock(log: TrialLog) -> Cause | None:
     """Recognise two transactions that each wait for a lock of the other."""
-    victim = next((call for call in log.calls if call.request.is_error and _DEADLOCK.search(call.reply)), None)
+    victims = [call for call in log.calls if call.request.is_error and _DEADLOCK.search(call.reply)]
+    victim = next((call for call in victims if not _succeeds_later(log, call)), None)
     if victim is None or not _has_failure(log):
         return None
     blocked = [victim]
@@ -117,6 +118,14 @@ def deadlock(log: TrialLog) -> Cause | None:
         proof=tuple(proof_step(call, actions[call]) for call in in_order),
         line_to_fix=victim.line,
         usual_fix="lock rows in the same order in all transactions, or retry the transaction.",
+    )
+
+
+def _succeeds_later(log: TrialLog, failed: Call) -> bool:
+    """Tell whether the sender has retried a statement and committed it. The trial has then failed for another reason."""
+    later = log.calls[log.calls.index(failed) + 1 :]
+    return any(
+        call.sender == failed.sender and call.text == failed.text and call.committed_ns is not None for call in later
     )
 
 

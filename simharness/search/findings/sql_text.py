@@ -20,6 +20,8 @@ _WRITTEN_TABLE: Final = re.compile(
 BEGINS: Final = re.compile(r"(?i)\s*(?:BEGIN|START TRANSACTION)\b")
 COMMITS: Final = re.compile(r"(?i)\s*(?:COMMIT|END)\b")
 ROLLS_BACK: Final = re.compile(r"(?i)\s*ROLLBACK\b(?! TO)")
+SETS_SAVEPOINT: Final = re.compile(r"""(?i)\s*SAVEPOINT ["`]?(\w+)""")
+ROLLS_BACK_TO: Final = re.compile(r"""(?i)\s*ROLLBACK TO (?:SAVEPOINT )?["`]?(\w+)""")
 LOCKS_ROWS: Final = re.compile(r"(?i)\bFOR (?:NO KEY )?UPDATE\b|\bFOR SHARE\b|\bLOCK IN SHARE MODE\b")
 AGGREGATES: Final = re.compile(r"(?i)\b(?:count|max|min|sum|exists) ?\(")
 

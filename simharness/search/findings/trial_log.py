@@ -289,7 +289,9 @@ def sqlite_requests(events: Sequence[Event]) -> list[Request]:
 
 def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) -> list[Call]:
     """Convert the requests of services to calls, without those that drivers send by themselves."""
-    transactions = _transactions(sorted(requests, key=lambda request: request.sent_at_ns))
+    in_order = sorted(requests, key=lambda request: request.sent_at_ns)
+    transactions = _transactions(in_order)
+    undone = _undone_by_savepoints(in_order)
     senders = senders_of(transactions, http_requests)
     sent_by_frame = _operations_by_frame(requests)
     # The text alone does not tell `SET key value` or `CREATE TABLE` from other protocols. SQLite has no server.
@@ -303,7 +305,7 @@ def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) 
                 sender=sender,
                 is_sql=request.connection < 0 or request.server in sql_servers,
                 transaction=number,
-                committed_ns=None if request.is_error else committed_ns,
+                committed_ns=None if request.is_error or request in undone else committed_ns,
                 line=_best_frame(request, sent_by_frame),
             )
             calls.append(call)
@@ -332,6 +334,20 @@ def _transactions(requests: Sequence[Request]) -> list[list[Request]]:
             transactions.append(latest[connection])
         latest[connection].append(request)
     return transactions
+
+
+def _undone_by_savepoints(requests: Sequence[Request]) -> set[Request]:
+    """Return the statements that `ROLLBACK TO` has undone, although their transaction may commit."""
+    undone: set[Request] = set()
+    savepoints: dict[tuple[Connection, str], int] = {}
+    for index, request in enumerate(requests):
+        connection = connection_of(request)
+        if found := sql_text.SETS_SAVEPOINT.match(request.text):
+            savepoints[connection, found[1]] = index
+        elif found := sql_text.ROLLS_BACK_TO.match(request.text):
+            start = savepoints.get((connection, found[1]), index)
+            undone.update(other for other in requests[start:index] if connection_of(other) == connection)
+    return undone
 
 
 def _committed_ns(transaction: Transaction) -> int | None:

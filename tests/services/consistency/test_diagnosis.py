@@ -54,6 +54,15 @@ DEADLOCK = """
     1 UPDATE a SET n = 1 -> ERROR
     2 UPDATE b SET n = 1
 """
+UNDONE = """
+    1 SELECT n FROM t WHERE id = 1
+    2 BEGIN
+    2 SAVEPOINT "s1"
+    2 UPDATE t SET n = 5 WHERE id = 1
+    2 ROLLBACK TO SAVEPOINT "s1"
+    2 COMMIT
+    1 UPDATE t SET n = 0 WHERE id = 1
+"""
 N = changed("t", "n")
 
 
@@ -87,6 +96,7 @@ def test_an_anomaly_has_its_name_its_proof_and_its_line(log, title, lines, line_
         pytest.param(race(LOST_UPDATE.replace("*", "m"), N), id="another column"),
         pytest.param(race(LOST_UPDATE.replace("2 UPDATE", "2 BEGIN\n2 UPDATE") + "2 ROLLBACK", N), id="rolled back"),
         pytest.param(race(LOST_UPDATE.replace("5 WHERE id = 1", "5 -> OK, 0 rows affected"), N), id="no row changed"),
+        pytest.param(race(UNDONE, N), id="rolled back to a savepoint"),
         pytest.param(race(DUPLICATE.replace("'a' ->", "'b' ->"), extra("t")), id="a check for another row"),
         pytest.param(race(DUPLICATE, error="KeyError"), id="an unrelated error"),
         pytest.param(race(STALE.replace("1 INSERT", "2 INSERT"), extra("gifts")), id="the reader does nothing"),
@@ -136,6 +146,19 @@ def test_a_deadlock_is_named_only_if_the_application_fails(error):
     cause = cause_of(log)
     assert (cause.title, cause.table, len(cause.proof)) == ("Deadlock on a and b", "a", 4)
     assert cause_of(replace(log, errors=[])).anomaly is None
+
+
+def test_a_deadlock_that_is_retried_explains_no_later_error():
+    retry = "1 ROLLBACK\n2 COMMIT\n1 UPDATE a SET n = 1"
+    script = DEADLOCK.replace("ERROR", "ERROR: deadlock detected") + retry
+    assert cause_of(race(script, error="KeyError")).title == "Unhandled KeyError in a race"
+
+
+def test_work_that_a_worker_does_is_not_left_undone():
+    log = crash("1! INSERT INTO jobs VALUES (1)\n2 UPDATE t SET n = 1", N)
+    enqueue, update = [call.request for call in log.calls]
+    calls = calls_of([enqueue, update._replace(client="worker", origin=None)], log.requests)
+    assert cause_of(replace(log, calls=calls, faulted_call=calls[0])).anomaly is None
 
 
 def test_the_line_of_a_statement_is_not_in_a_helper_or_an_override():

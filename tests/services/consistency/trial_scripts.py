@@ -85,7 +85,7 @@ def _log(script, trial, found, *, has_origins):
 
 
 def _request(text, at_ns):
-    if verb_of(text) or is_control(text):
+    if verb_of(text) or is_control(text) or "SAVEPOINT" in text:
         request = Request("web", "db", at_ns, text, effect_of(text), touches=touched_by(text))
     else:
         command, key, *_ = text.split()
