@@ -14,7 +14,7 @@ import concurrent.futures
 import sys
 from collections.abc import Iterator
 from functools import cache, partial
-from inspect import CO_COROUTINE
+from inspect import CO_COROUTINE, CO_OPTIMIZED
 from types import CoroutineType, FrameType
 from typing import Any, Final, NamedTuple
 from weakref import ref
@@ -52,6 +52,8 @@ _JOB_FUNCTIONS: Final = frozenset(function for _, function in _JOB_NAMES)
 _THREAD_BRIDGES: Final = ("anyio._backends._asyncio", "aiosqlite.core")
 """Modules with their own threads. The frames of a thread and of the task that waits for it share a variable `future`."""
 _SUBMITTED_BY: Final = "_simharness_submitted_by"
+_REFERENCES_TO_UNSHARED_LOCALS: Final = 3
+"""The frame, our variable, and the argument of `getrefcount`. With more, the program has kept the result of `locals()`."""
 
 
 class FoundOrigin(NamedTuple):
@@ -115,11 +117,21 @@ def _bridge_future(frame: FrameType) -> "asyncio.Future[Any] | None":
     """Return the frame's future, if the frame belongs to one of `_THREAD_BRIDGES`."""
     if frame.f_globals.get("__name__") not in _THREAD_BRIDGES or "future" not in frame.f_code.co_varnames:
         return None
-    variables = frame.f_locals
-    future = variables.get("future")
-    if sys.version_info < (3, 13):
-        variables.clear()  # a copy, which would keep the objects of this call alive while the thread is idle
+    future = _local(frame, "future")
     return future if isinstance(future, asyncio.Future) else None
+
+
+def _local(frame: FrameType, name: str) -> object:
+    """Return a variable of a frame, or None, without extending the life of the frame's objects."""
+    variables = frame.f_locals
+    value = variables.get(name)
+    # Before Python 3.13, a function's frame keeps this copy. A connection that the function drops would stay open.
+    is_copy = sys.version_info < (3, 13) and frame.f_code.co_flags & CO_OPTIMIZED
+    if is_copy and sys.getrefcount(variables) <= _REFERENCES_TO_UNSHARED_LOCALS:
+        code = frame.f_code
+        for variable in (*code.co_varnames, *code.co_cellvars, *code.co_freevars):
+            variables.pop(variable, None)
+    return value
 
 
 def _frames_awaiting(future: "asyncio.Future[Any]") -> list[FrameType]:
@@ -138,7 +150,7 @@ def _origin_outside(frame: FrameType) -> FoundOrigin:
     if code.co_name in _JOB_FUNCTIONS and (job := _job_name(frame)):
         return FoundOrigin(job=job)
     if code.co_qualname == "_WorkItem.run":  # in the pools of the standard library and of asgiref
-        future = getattr(frame.f_locals.get("self"), "future", None)
+        future = getattr(_local(frame, "self"), "future", None)
         return getattr(future, _SUBMITTED_BY, _UNKNOWN)
     if entry := _task_creators.get(id(frame)):
         coroutine, origin = entry
@@ -152,12 +164,12 @@ def _client_port(frame: FrameType) -> int | None:
     code = frame.f_code
     names = code.co_varnames
     port = None
-    if "environ" in names and type(environ := frame.f_locals.get("environ")) is dict:
+    if "environ" in names and type(environ := _local(frame, "environ")) is dict:
         port = environ.get("REMOTE_PORT")
-    elif "scope" in names and type(scope := frame.f_locals.get("scope")) is dict:
+    elif "scope" in names and type(scope := _local(frame, "scope")) is dict:
         port = _port_of(scope.get("client"))
     elif code.co_qualname == "BaseRequestHandler.__init__":
-        port = _port_of(frame.f_locals.get("client_address"))
+        port = _port_of(_local(frame, "client_address"))
     if isinstance(port, str) and port.isdecimal():
         return int(port)
     return port if isinstance(port, int) else None
@@ -171,7 +183,7 @@ def _job_name(frame: FrameType) -> str:
     if (path := _JOB_NAMES.get((frame.f_globals.get("__name__", ""), frame.f_code.co_name))) is None:
         return ""
     variable, *attributes = path
-    value = frame.f_locals.get(variable)
+    value = _local(frame, variable)
     for attribute in attributes:
         value = getattr(value, attribute, None)
     return value if isinstance(value, str) else ""
