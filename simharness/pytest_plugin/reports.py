@@ -19,7 +19,7 @@ from simharness.report.report_text import brief_report, full_report
 from simharness.report.story.failure_history import History
 from simharness.report.story.short_text import COLUMNS, cut
 from simharness.search.coverage.fault_coverage import counted
-from simharness.search.failure_paths import VIEW, folder, folder_name
+from simharness.search.failure_paths import REPORT, VIEW, folder, folder_name
 from simharness.search.failures import Failure
 from simharness.search.findings.finding import Finding
 from simharness.search.replay_commands import replay_lines
@@ -108,16 +108,21 @@ def _finding_of(failure: Failure, session: Session) -> Finding | None:
 def _format_findings(reports: Sequence[Report], session: Session, *, is_full: bool) -> str:
     """Format the findings of a consistency check. The last lines list them all, one line each."""
     texts = []
+    not_printed = []
     index = [f"{counted(len(reports), 'finding')}:"]
     for number, report in enumerate(reports, 1):
         finding = _finding_of(report.failure, session)
         if is_full or number <= _MAX_TRIAL_REPORTS:
             other_trials = _describe_other_trials(finding, is_full=is_full) if finding else []
             texts.append("\n".join([report.text(session, is_full=is_full), *other_trials]))
+        elif artefacts.is_written(report.failure, session):
+            not_printed.append(f"{number:>3}. {folder(report.failure, session)}/{REPORT}")
+        else:
+            not_printed.append(f"{number:>3}. {report.files}")
         summary = _summarise_finding(finding) if finding else report.failure.signature
         index.append(cut(f"{number:>3}. {summary}", COLUMNS))
-    if len(texts) < len(reports):
-        index.append("All reports are linked from the page of the search, and `pytest -v` prints them.")
+    if not_printed:
+        texts.append("\n".join(["The other reports, which `pytest -v` also prints:", *not_printed]))
     index.append("To keep a finding without failing the test, run `pytest --sim-accept`.")
     shown_index = index if len(reports) > 1 else index[-1:]
     return without_controls("\n\n".join((*texts, "\n".join(shown_index))))

@@ -6,7 +6,7 @@ signatures (what failed, without times or drawn values) and their sites (the req
 code at which faults were injected). The trials of a consistency check are grouped by cause instead.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from msgspec.structs import replace
@@ -77,7 +77,7 @@ class DistinctFailures:
 
     def with_cause(self, failure: Failure) -> Failure:
         """Diagnose a failed consistency trial, unless all its differences are known. Other failures stay as they are."""
-        if all(self._finding_with(difference) for difference in failure.differences):
+        if all(self._earlier_with(difference, failure) for difference in failure.differences):
             return failure
         return replace(failure, cause=diagnose(failure, self.session.kinds))
 
@@ -90,17 +90,19 @@ class DistinctFailures:
     def _findings(self) -> dict[int, Finding]:
         return self.session.stats(self.name).findings
 
-    def _finding_with(self, difference: Difference) -> int | None:
-        return next((number for number, found in self._findings.items() if difference in found.differences), None)
+    def _earlier_with(self, difference: Difference, failure: Failure) -> Failure | None:
+        return self._first_earlier(failure, lambda finding: difference in finding.differences)
 
     def _earlier_finding(self, failure: Failure) -> Failure | None:
         if failure.cause is None:  # it has only known differences
-            number = self._finding_with(failure.differences[0])
-            return None if number is None else self.by_number[number]
+            return self._earlier_with(failure.differences[0], failure)
+        return self._first_earlier(failure, lambda finding: finding.has_cause_of(failure))
+
+    def _first_earlier(self, failure: Failure, fits: Callable[[Finding], bool]) -> Failure | None:
         for earlier in self._found_before(failure):
             finding = self._findings.get(earlier.discovery.number)
             # An `xfail` marker may expect only one of the trials with a cause.
-            if finding and finding.has_cause_of(failure) and self._are_equally_expected(earlier, failure):
+            if finding and fits(finding) and self._are_equally_expected(earlier, failure):
                 return earlier
         return None
 

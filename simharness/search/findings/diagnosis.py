@@ -12,6 +12,7 @@ from simharness.search.trial_cause import Cause
 from simharness.simulator.engine.call_trace import CallTrace, read_messages, requests_of
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.run import simulate
+from simharness.support.errors import OperationalError
 from simharness.support.run_context.debugging import debugging
 from simharness.support.run_context.recording import from_recording
 
@@ -25,7 +26,10 @@ def diagnose(failure: Failure, kinds: KindRegistry) -> Cause:
         run = simulate(failure.scenario, kinds, call_trace=calls, limits=failure.limits, catch_abort=True)
         return read_trial(run.trace, requests_of(read_messages(calls.messages, failure.scenario)))
 
-    log = from_recording(failure.recording, replay)
+    try:
+        log = from_recording(failure.recording, replay)
+    except OperationalError:  # only the extra run was disturbed, so the failure is still valid
+        log = None
     if log is None:
         return Cause(anomaly=None, table="", title=failure.signature)
     return cause_of(log)
@@ -56,6 +60,6 @@ def _unnamed_cause(log: TrialLog) -> Cause:
         error_class, _, _ = log.errors[0].text.partition(":")
         subject = f"Unhandled {error_class}"
     else:
-        subject = "Failure"
+        subject = f"Failure of {' and '.join(dict.fromkeys(log.request_names)) or 'a request'}"
     title = f"{subject} {'in a race' if log.trial.is_race else 'after a fault'}"
     return Cause(anomaly=None, table=table, title=title)
