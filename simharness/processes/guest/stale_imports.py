@@ -17,12 +17,15 @@ import os
 import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from importlib.machinery import EXTENSION_SUFFIXES
-from typing import NoReturn
+from typing import Final, NoReturn
 
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.import_hook import namespace_of
 from simharness.processes.guest.import_log import Action, Import, Load, Read, Write
 from simharness.processes.shared import frames
+
+_TIME_ZONE: Final = "TZ"
+"""C code reads it when it converts a time, not when it is loaded. Django always sets it, and libpq's dependencies name it."""
 
 
 class StaleImportError(ImportError):
@@ -96,8 +99,10 @@ class PendingImports:
         """Return a variable that the library may have read, and that has another value in this peer."""
         environment = {**os.environ, **writes}
         for variable in {**environment, **load.environment}:
+            if variable in self._machine_variables or variable == _TIME_ZONE:
+                continue
             has_changed = environment.get(variable) != load.environment.get(variable)
-            if has_changed and variable not in self._machine_variables and load.library.may_read(variable):
+            if has_changed and load.library.may_read(variable):
                 return variable
         return None
 
