@@ -117,9 +117,8 @@ class Runner:
 
 def _compare(name: str, old_work: Work, new_work: Work, folder: Path) -> None:
     runners = [Runner(old_work, folder / f"{name}-old"), Runner(new_work, folder / f"{name}-new")]
-    for runner in runners:
-        runner.prepare()
     with ThreadPoolExecutor() as pool:
+        list(pool.map(Runner.prepare, runners))
         old, new = pool.map(Runner.measure, runners)
     for label, cost in (("old", old), ("new", new)):
         seconds = f"{cost.cpu_seconds:.1f}", f"{cost.first_trial_seconds:.1f}"

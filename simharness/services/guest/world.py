@@ -90,7 +90,8 @@ _RETRY_SECONDS: Final = 90
 _MAX_OUTAGE_SECONDS: Final = 86_400
 _RECOVERY_SECONDS: Final = 6
 """How long a block stays open after a fault, to test the recovery. Many clients wait five seconds to
-reconnect."""
+reconnect. A run needs this time even if no second fault follows: an error in the reconnect would
+otherwise come after the end of a short test."""
 _REPLACEMENT_SECONDS: Final = 30
 """After the test function, a supervisor has this long to replace a thread or task that has died."""
 _LAST_CALL_SECONDS: Final = 2
