@@ -1,7 +1,6 @@
 """The engine's side of `world.check_consistency` in one run. The peer's side is `guest/consistency/block.py`."""
 
 import re
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -11,7 +10,7 @@ import msgspec
 from simharness.processes.shared.table_changes import State
 from simharness.search.findings.exact_differences import can_be_accepted
 from simharness.search.shrink.signature import program_failure_label
-from simharness.services.consistency.observation import Observation, StateRead, UnhandledError, is_work, visits_in
+from simharness.services.consistency.observation import Observation, StateRead, UnhandledError, visits_in
 from simharness.services.consistency.oracle import Oracle
 from simharness.services.consistency.request_recorder import RequestRecorder
 from simharness.services.consistency.states import matching_patterns, without_ignored
@@ -23,7 +22,6 @@ from simharness.services.shared.world_requests import (
     GetPrelude,
     GetScript,
     IsCutOff,
-    IsWorkDone,
     ReportState,
     StateReply,
 )
@@ -35,7 +33,6 @@ from simharness.simulator.process_formats.consistency import (
     STATE_COMPARED,
     Inconsistency,
 )
-from simharness.simulator.process_formats.interactions import Site, interaction_of
 from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, Excuse
 from simharness.simulator.process_formats.service_test import (
     FAULTS_BEGAN,
@@ -77,7 +74,6 @@ class TrialConductor:
     def __post_init__(self) -> None:
         self._recorder = RequestRecorder(self.cut_at)
         self._seen = Observation()
-        self._work = Counter[Site]()
         self._allowed_in_a_row = 0
         self._inconsistency: Inconsistency | None = None
         self._has_compared_state = False
@@ -109,8 +105,6 @@ class TrialConductor:
             case GetScript():
                 ask_for_snapshot()
                 return self.script
-            case IsWorkDone():
-                return self.oracle is not None and self._work in self.oracle.prompt_work
             case ReportState():
                 return self._take_state(request)
 
@@ -162,8 +156,6 @@ class TrialConductor:
     def review(self, peer: str, event: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the event to record in place of this one."""
         kind = event["kind"]
-        if self.is_race() and (interaction := interaction_of(event)) and is_work(interaction):
-            self._work[interaction.site] += 1
         if peer == TEST_PEER and kind == STATE_COMPARED:
             self._has_compared_state = True
         if peer == TEST_PEER and kind == TEST_RETURNED and (reason := self._why_untested()):

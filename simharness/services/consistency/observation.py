@@ -9,7 +9,7 @@ from simharness.processes.shared.table_changes import State
 from simharness.services.shared.consistency_script import CheckOptions, HttpAnswer, HttpRequest
 from simharness.simulator.engine.records import EventRecord, Record
 from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site, interaction_of
-from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, TEST_PEER
+from simharness.simulator.process_formats.service_test import FAULTS_BEGAN
 from simharness.support.units import NS_PER_MS
 
 
@@ -89,12 +89,6 @@ class Observation:
     def is_background(self, visit: Visit) -> bool:
         """Tell whether a visit comes after the answer to the first request."""
         return visit.after_ms > self.first.answers[0].after_ms
-
-
-def is_work(interaction: Interaction) -> bool:
-    """Tell whether this is a service's statement or message, or the reply to one. Drivers' own messages do not count."""
-    is_routine = interaction.effect is RequestEffect.ROUTINE
-    return interaction.client != TEST_PEER and not is_routine and not interaction.site.is_file
 
 
 def visits_in(records: Sequence[Record]) -> Iterator[Visit]:

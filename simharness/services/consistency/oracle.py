@@ -1,6 +1,5 @@
 """Judge a trial by the results of its serial runs. `serial_results.py` collects those results."""
 
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
@@ -13,7 +12,6 @@ from simharness.services.consistency.observation import StateRead, UnhandledErro
 from simharness.services.consistency.states import without_ignored
 from simharness.services.shared.consistency_script import is_success
 from simharness.simulator.process_formats.consistency import Inconsistency, SerialResult, TrialFault
-from simharness.simulator.process_formats.interactions import Site
 
 _MAX_ROWS: Final = 20
 """A finding lists this many rows for each serial order."""
@@ -58,8 +56,6 @@ class Oracle:
     errors: list[UnhandledError] = field(default_factory=list)
     answers: SerialAnswers | None = None
     """None unless the trial is a race."""
-    prompt_work: list[Counter[Site]] = field(default_factory=list)
-    """For each serial order of a race, how often it visits each site. Empty if any order has late work."""
     serves_retries: bool = False
     """Whether a repeat of the only request gets an answer below 500 without a fault. Then the last retry must get one too."""
 

@@ -5,28 +5,24 @@ both has settled (`last`). If the requests have no background work, `first` is a
 Otherwise it is final only in a run with `Pacing.SETTLED`.
 """
 
-from collections import Counter
-
 from simharness.processes.protocols import http
 from simharness.services.consistency.answers import SerialAnswers, response_table
 from simharness.services.consistency.differences import unstable_tables
 from simharness.services.consistency.fault_points import has_background_work
 from simharness.services.consistency.masks import Mask, adds_up, increase, learn_masks
-from simharness.services.consistency.observation import Observation, is_work
+from simharness.services.consistency.observation import Observation
 from simharness.services.consistency.oracle import Allowed, Oracle
 from simharness.services.consistency.order import Order, Variation
 from simharness.services.consistency.serial_runs import SerialRuns
 from simharness.services.shared.consistency_script import (
     CHECK,
     RETRY_PAUSES,
-    SHORT_SETTLE_MS,
     Pacing,
     is_failure,
     is_success,
     needs_retry,
 )
 from simharness.simulator.process_formats.consistency import ConsistencyTrial
-from simharness.simulator.process_formats.interactions import Site
 from simharness.support.errors import ArgumentError
 
 
@@ -71,26 +67,6 @@ def _add_serial_orders(oracle: Oracle, runs: SerialRuns, order: Order) -> None:
             varied = runs.serial(serial_order, Variation.LATER)
         _learn_masks(oracle, runs, serial_order, indexes, varied)
     oracle.answers = _serial_answers(runs, order)
-    oracle.prompt_work = _prompt_work(runs, order)
-
-
-def _prompt_work(runs: SerialRuns, order: Order) -> list[Counter[Site]]:
-    """Return the work of each serial order, if all of it is done right after the answers.
-
-    A race that has done exactly the same work need not wait for more. A worker that polls always has
-    late work. With `observe`, the state can change without any statement or message.
-    """
-    both_orders = [runs.serial(order), runs.serial(order.reversed())]
-    if runs.options.observes or any(map(_has_late_visits, both_orders)):
-        return []
-    return [
-        Counter(visit.interaction.site for visit in run.visits if is_work(visit.interaction)) for run in both_orders
-    ]
-
-
-def _has_late_visits(run: Observation) -> bool:
-    deadline_ms = run.last.answers[-1].after_ms + SHORT_SETTLE_MS
-    return any(visit.after_ms >= deadline_ms for visit in run.visits)
 
 
 def _serial_answers(runs: SerialRuns, order: Order) -> SerialAnswers:

@@ -18,8 +18,6 @@ CHECK: Final = "world.check_consistency"
 RETRY_PAUSES: Final = (1, 2, 4, 8, 16, 32)
 """Seconds between retries. Every pooled connection may fail once, and a lock taken by the first
 attempt may have to expire."""
-SHORT_SETTLE_MS: Final = 1_000
-"""A race without background work is judged this long after its answers."""
 _TRY_LATER: Final = (408, 409, 423, 425, 429)
 
 

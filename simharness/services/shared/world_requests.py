@@ -131,10 +131,6 @@ class GetScript(_Request, frozen=True):
     """Asks for the `Script` of a function that was cut off."""
 
 
-class IsWorkDone(_Request, frozen=True):
-    """Asks whether a race has already done all that a serial run does, so that no background work is left."""
-
-
 class ReportState(_Request, frozen=True):
     """Reports the HTTP answers and the database state so far. The reply is a `StateReply`."""
 
@@ -157,7 +153,7 @@ class StateReply(msgspec.Struct, frozen=True, kw_only=True):
     """The name of a request that failed in every retry, although the state is right."""
 
 
-CheckRequest = BeginCheck | IsCutOff | EndCheck | GetPrelude | GetScript | IsWorkDone | ReportState
+CheckRequest = BeginCheck | IsCutOff | EndCheck | GetPrelude | GetScript | ReportState
 WorldRequest = (
     CheckRequest
     | GetTest

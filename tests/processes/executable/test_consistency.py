@@ -66,7 +66,6 @@ def test_a_saved_file_fails_until_the_bug_is_fixed(bank: Path) -> None:
         at_night("test_held_message", ["TimeoutError at bank.py"]),
         at_night("test_random_seed_data", [LOST_UPDATE]),
         at_night("test_background", ["twice: accounts.balance"]),
-        at_night("test_only_races[late_after_a_conflict]", ["twice: extra rows in entries"]),
         at_night("test_sqlite[unhandled]", ["IntegrityError at bank.py"]),
         at_night("test_sqlite[unhandled_after_a_write]", ["twice: extra rows in entries", "under a fault: extra rows"]),
         at_night("test_accepts_one_of_two", ["POST /lost_update with POST /row_lock: accounts.balance"]),
@@ -127,15 +126,6 @@ def test_plausible_tables_hide_no_bug(bank: Path, test: str, signature: str) -> 
 def test_each_request_must_do_something(bank: Path, test: str, verdict: str, message: str) -> None:
     record, text = search(bank, test, module="club_cases.py")
     assert (record["verdict"], message in text) == (verdict, True), text
-
-
-@pytest.mark.nightly
-def test_a_race_without_background_work_ends_early(bank: Path) -> None:
-    record, text = search(bank, "test_only_races[process_lock]")
-    settle_ns = 30 * 10**9
-    assert record["verdict"] == "Pass", text
-    assert record["examples"] > 2
-    assert record["virtual_ns"] < 2 * settle_ns, "only the baseline waits for `settle_seconds`"
 
 
 @pytest.mark.nightly

@@ -29,7 +29,6 @@ from simharness.services.guest.peer_channel import call, record, record_return
 from simharness.services.shared.consistency_script import (
     CHECK,
     RETRY_PAUSES,
-    SHORT_SETTLE_MS,
     CheckOptions,
     HttpAnswer,
     HttpRequest,
@@ -44,7 +43,6 @@ from simharness.services.shared.world_requests import (
     GetPrelude,
     GetScript,
     IsCutOff,
-    IsWorkDone,
     ReportState,
     StateReply,
 )
@@ -177,10 +175,7 @@ class ConsistencyBlock:
         self._allow_faults([peer for peer, service in services if service.faults and service.usual_port is None])
         client = _Client(readers, self._options)
         client.send_all(script, [rebinding.apply(request) for request in script.requests])
-        if script.pacing is Pacing.OVERLAPPING:
-            _settle_race(self._options)
-        else:
-            _settle(self._options)
+        _settle(self._options)
         record(FAULTS_ENDED)
         while not (reply := client.report_state()).is_final:
             _settle(self._options)
@@ -289,11 +284,3 @@ class _Client:
 
 def _settle(options: CheckOptions) -> None:
     sleep(options.settle_ms / 1_000)
-
-
-def _settle_race(options: CheckOptions) -> None:
-    """Wait for the background work of a race, unless it has none."""
-    sleep(SHORT_SETTLE_MS / 1_000)
-    remaining_ms = options.settle_ms - SHORT_SETTLE_MS
-    if remaining_ms > 0 and not call(IsWorkDone(), bool):
-        sleep(remaining_ms / 1_000)

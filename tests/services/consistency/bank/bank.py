@@ -75,18 +75,6 @@ def in_background(db):
     threading.Thread(target=job).start()
 
 
-def late_after_a_conflict(db):
-    """Only the loser of a race starts a job, and the state is right until that job runs."""
-
-    def job():
-        time.sleep(20)
-        with connect() as own:
-            add_entry(own)
-
-    if unique(db) == 409:
-        threading.Thread(target=job).start()
-
-
 def logs_refusals(db):
     db.execute("BEGIN IMMEDIATE")
     add_entry(db)

@@ -101,13 +101,6 @@ def test_background(world):
         post("row_lock")
 
 
-@pytest.mark.parametrize("handler", ["process_lock", "late_after_a_conflict"])
-@sim.test(ON_SQLITE)
-def test_only_races(world, handler):
-    with world.check_consistency(faults=False):
-        post(handler)
-
-
 @sim.test(ON_SQLITE)
 def test_endless_retries(world):
     with world.check_consistency():
