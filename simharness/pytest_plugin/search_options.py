@@ -5,16 +5,19 @@ takes imports which a session without simharness tests should not pay for.
 """
 
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 import pytest
 
 from simharness.pytest_plugin import session_state
 from simharness.pytest_plugin.inner_options import inner_arguments
+from simharness.search.cluster import Cluster
 from simharness.search.options import PROFILES, ROOT, Options
+from simharness.search.session_options import Session
 from simharness.search.workers import available_cores
 from simharness.simulator.plugins.overrides import Overrides
-from simharness.support.errors import RefusedError
+from simharness.support.errors import OperationalError, RefusedError
 from simharness.support.run_context.process_snapshots import are_snapshots_disabled
 
 _EXAMPLES_AFTER_FAILURE: Final = 15
@@ -71,6 +74,27 @@ def read_options(config: pytest.Config) -> Options:
         artefacts=option("--sim-artefacts") or ROOT,
         directory=str(config.invocation_params.dir),
     )
+
+
+def connect_cluster(config: pytest.Config, session: Session) -> Cluster | None:
+    """Connect to the cluster of `--sim-dask`, if that is given, until pytest ends.
+
+    Raises:
+        UsageError: If Dask is missing, or no scheduler answers.
+    """
+    address = session_state.option(config, "--sim-dask")
+    if address is None:
+        return None
+    if not address:
+        raise pytest.UsageError("--sim-dask: is empty; give the address of a scheduler, such as tcp://scheduler:8786")
+    try:
+        cluster = Cluster(address, Path(session.root), session.observer.announce)
+    except RefusedError as error:
+        raise pytest.UsageError("; ".join(f"{field}: {rule}" for _, field, rule in error.problems)) from None
+    except OperationalError as error:
+        raise pytest.UsageError(str(error)) from None
+    config.add_cleanup(cluster.close)
+    return cluster
 
 
 def _simulate_arguments(config: pytest.Config) -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""A worker pool that speculatively runs upcoming jobs on other cores.
+"""A worker pool that speculatively runs upcoming jobs on other cores, or on a cluster.
 
 Service tests and the shrinker are sequential: they ask for one result at a time, and each result
 may change what they try next. They tell the pool which jobs will probably follow, and the pool
@@ -24,6 +24,7 @@ from multiprocessing.connection import wait
 from pathlib import Path
 from typing import Any, Final, Generic, NamedTuple, NoReturn, Protocol, TypeVar
 
+from simharness.search.cluster import Cluster, RemoteWorker
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.registry import KINDS, Kinds
 from simharness.support.child_process import real_seconds
@@ -33,10 +34,11 @@ from simharness.support.run_context.coverage_arc import Arc
 from simharness.support.run_context.debugging import Debugging, current_debugging, debugging
 from simharness.support.run_context.process_snapshots import current_use, drop_snapshots, using_snapshots
 from simharness.support.run_context.progress import also_at_checkpoints, on_failure
-from simharness.support.worker_process import WorkerEndedError, WorkerProcess, WorkerSetup, send_to_parent
+from simharness.support.worker_process import NOTICE, WorkerEndedError, WorkerProcess, WorkerSetup, send_notice
 
 _Result_co = TypeVar("_Result_co", covariant=True)
 _Result = TypeVar("_Result")
+_Worker = WorkerProcess | RemoteWorker
 
 _WORK_PER_WORKER_S: Final = 4.0
 """Start one worker per this many seconds of remaining work. Starting takes about half as long."""
@@ -106,10 +108,6 @@ class _Answer(NamedTuple):
     """The code coverage of the job's peers. It counts only if the result is used."""
 
 
-class _FailureNotice:
-    """A worker's message that its job has begun to fail. The answer follows later."""
-
-
 class _Abandoned(KeyboardInterrupt):
     """Stops an unneeded run. It is a `KeyboardInterrupt` so that the engine does not report a failure."""
 
@@ -149,8 +147,9 @@ class _WorkerMain:
         if speculative.series != self._series:  # the snapshots of an earlier test would only take memory
             self._series = speculative.series
             drop_snapshots()
-        # One notice is enough, and many could fill the pipe while the main process is busy.
-        send_notice_once = cache(lambda: send_to_parent(_FailureNotice()))
+        # A notice says that the job has begun to fail. One is enough, and many could fill the pipe
+        # while the main process is busy.
+        send_notice_once = cache(send_notice)
         with on_failure(send_notice_once):
             return speculative.answer()
 
@@ -170,13 +169,13 @@ class _StartedJob:
 
 
 class Workers:
-    """Runs jobs in the main process and in up to `count - 1` worker processes.
+    """Runs jobs in the main process, in up to `count - 1` local workers, and in a worker per thread of `cluster`.
 
     Call `begin` for each series of similar jobs. Then either iterate over `map`, or alternate
     `expect` and `result`. Workers start only once the remaining work justifies their start-up
     cost, and stay alive across series until `close`.
 
-    There is no background thread. While the main process runs a job itself, it calls `serve` at
+    The pool has no background thread. While the main process runs a job itself, it calls `serve` at
     checkpoints, which lie between the turns of the simulated peers.
 
     A speculative job goes through three stages:
@@ -190,9 +189,11 @@ class Workers:
     job can never be mistaken for the answer to another job.
     """
 
-    def __init__(self, count: int = 1) -> None:
+    def __init__(self, count: int = 1, cluster: Cluster | None = None) -> None:
+        self._cluster = cluster
         self._max_processes = count
-        self._processes: dict[WorkerProcess, _StartedJob | None] = {}
+        """Includes the main process. It grows as threads join the cluster, and shrinks as workers are lost."""
+        self._processes: dict[_Worker, _StartedJob | None] = {}
         """Each worker's current job, or None if it is idle. The latest to answer comes first.
 
         A worker's job is not cancelled, or a worker might never get through a slow start-up.
@@ -215,7 +216,7 @@ class Workers:
         """The running and finished jobs whose results have not been returned, without duplicates."""
         self._job_seconds: list[float] = []
         """The wall time of each job that ran in the main process."""
-        self._used_workers: set[WorkerProcess] = set()
+        self._used_workers: set[_Worker] = set()
 
     @property
     def processes_used(self) -> int:
@@ -253,7 +254,7 @@ class Workers:
         self._target_workers = 0
         self._job_seconds = []
         self._may_use_workers = (
-            self._max_processes > 1
+            (self._max_processes > 1 or self._cluster is not None)
             # A kind that a test has registered exists only in this process.
             and isinstance(kinds, Kinds)
             and all(map(kinds.is_built_in, names))
@@ -292,6 +293,8 @@ class Workers:
     def expect(self, jobs: Iterable[Job[Any]], left: int) -> None:
         """Announce the likely next jobs, in order. `left` estimates the total. `jobs` is consumed lazily."""
         if self._may_use_workers:
+            if self._cluster is not None:
+                self._max_processes += self._cluster.count_new_threads()
             # Never lower the target: a running worker has already paid its start-up cost.
             worthwhile_workers = int(left * self._usual_seconds() / _WORK_PER_WORKER_S)
             self._target_workers = max(self._target_workers, min(self._max_processes - 1, left - 1, worthwhile_workers))
@@ -402,10 +405,15 @@ class Workers:
         # The first idle worker ran most recently, so it most likely has the right snapshots.
         idle = [process for process, current_job in self._processes.items() if current_job is None]
         with signals_blocked():  # Ctrl-C must not leave a worker that `close` does not know
-            assert self._worker_setup is not None
-            process = idle[0] if idle else WorkerProcess(*self._worker_setup)
+            process = idle[0] if idle else self._start_worker()
             self._processes[process] = started
             process.send(pickle.dumps(speculative))
+
+    def _start_worker(self) -> _Worker:
+        assert self._worker_setup is not None
+        if self._cluster is not None and self._cluster.has_free_thread:
+            return self._cluster.start_worker(*self._worker_setup)
+        return WorkerProcess(*self._worker_setup)
 
     def _claim_next_job(self) -> tuple[_SpeculativeJob, _StartedJob] | None:
         """Return the next expected job that has not started, with its new entry in `_started`."""
@@ -437,23 +445,24 @@ class Workers:
         """Wait up to twice the usual duration of a job, and return whether a worker has answered."""
         return bool(self._workers_with_answer(2 * self._usual_seconds()))
 
-    def _workers_with_answer(self, timeout_s: float) -> list[WorkerProcess]:
+    def _workers_with_answer(self, timeout_s: float) -> list[_Worker]:
         busy = {process.pipe: process for process, started in self._processes.items() if started is not None}
         ready = wait([*busy], timeout_s) if busy else []
         return [process for pipe, process in busy.items() if pipe in ready]
 
-    def _receive(self, process: WorkerProcess) -> None:
+    def _receive(self, process: _Worker) -> None:
         # Remove the worker while reading, so that it is not reused after Ctrl-C in mid-answer.
         started = self._processes.pop(process)
         assert started is not None
         try:
-            answer = pickle.loads(process.answer())  # noqa: S301  # our worker wrote it
+            message = process.answer()
         except WorkerEndedError as ended:
-            answer = ended
-        if isinstance(answer, _FailureNotice):
+            message = pickle.dumps(ended)
+        if message == NOTICE:
             started.mark_failing()
             self._processes[process] = started
             return
+        answer = pickle.loads(message)  # noqa: S301  # our worker wrote it
         started.is_done = True
         if isinstance(answer, BaseException):
             # The job runs here instead. The worker may have been killed for lack of memory, so do not replace it.

@@ -1,7 +1,7 @@
 """A worker process that applies one function to each item that it receives.
 
 The parent holds a `WorkerProcess`, and the child runs `serve`. They exchange pickles over a socket:
-first the function, and then one result or exception for each item. The function may call `send_to_parent`
+first the function, and then one result or exception for each item. The function may call `send_notice`
 before it returns. The worker is a fresh interpreter, and never outlives its parent, even if the parent
 is killed with SIGKILL.
 """
@@ -27,6 +27,8 @@ from simharness.support.process_state import collect_rarely
 ENDS_A_WORKER: Final = (signal.SIGTERM, signal.SIGHUP)
 """The signals that end a worker. Ctrl-C does not: only the parent handles it."""
 HASH_SEED: Final = "PYTHONHASHSEED"
+NOTICE: Final = b""
+"""The message of `send_notice`. No pickle is empty."""
 
 _CLEANUP_S: Final = 5
 """How long a worker may take to stop its processes and remove its files before it is killed."""
@@ -143,9 +145,9 @@ def _kill_worker(process: ChildProcess, pipe: Connection) -> None:
     pipe.close()
 
 
-def send_to_parent(message: object) -> None:
-    """In a worker, send a message ahead of the item's result. The parent reads it with an extra call of `answer`."""
-    _PIPE_TO_PARENT.get().send(message)
+def send_notice() -> None:
+    """In a worker, send `NOTICE` ahead of the item's result. The parent reads it with an extra call of `answer`."""
+    _PIPE_TO_PARENT.get().send_bytes(NOTICE)
 
 
 def serve() -> None:

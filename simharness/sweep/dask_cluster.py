@@ -20,7 +20,8 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
-from simharness.support.errors import OperationalError, UsageError
+from simharness.support.dask_client import connect
+from simharness.support.errors import OperationalError
 from simharness.support.process_state import signals_blocked
 from simharness.support.safe_repr import text_of
 from simharness.support.worker_process import WorkerEndedError, WorkerProcess, WorkerSetup, lost_worker_error, result_of
@@ -135,19 +136,9 @@ def _batches(items: list[object], max_count: int) -> list[list[object]]:
 
 
 def _connect(address: str, jobs: int) -> "Client":
-    try:
-        from distributed import Client  # noqa: PLC0415  # slow to import, and an extra
-    except ImportError:
-        message = "--dask needs the extra `dask`: pip install 'simharness[dask]' (in a clone: pip install -e '.[dask]')"
-        raise OperationalError(message) from None
-    for name in ("distributed", "distributed.client"):  # the command reports its errors itself
-        logging.getLogger(name).setLevel(logging.CRITICAL)
-    try:
-        return Client(address) if address else Client(n_workers=jobs, **_LOCAL_CLUSTER_OPTIONS)
-    except (OSError, RuntimeError, TypeError, ValueError) as error:
-        if address:
-            raise UsageError("--dask", f"no scheduler answers at {address!r}: {error}") from None
-        raise OperationalError(f"cannot start a Dask cluster: {error}") from None
+    if address:
+        return connect("--dask", address)
+    return connect("--dask", "", n_workers=jobs, **_LOCAL_CLUSTER_OPTIONS)
 
 
 def _wait_for_task(client: "Client", batch: list[object], future: Any) -> _BatchResult:

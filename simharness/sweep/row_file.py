@@ -19,7 +19,7 @@ from simharness.support import canonical_json
 from simharness.support.errors import InputError
 from simharness.support.output_directory import ignore_in_git
 from simharness.support.safe_repr import printable, text_of
-from simharness.sweep.code_digests import code_digests
+from simharness.support.code_digests import code_digests
 from simharness.sweep.target import RowForm, SweepRow
 
 _STDOUT_FD: Final = 1

@@ -1,0 +1,176 @@
+"""`pytest --sim-dask`: a search has the same result on a cluster, whatever happens to its workers."""
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from simharness.search import session_options
+from simharness.search.cluster import Cluster
+from simharness.search.failures import PropertyFailedError
+from simharness.search.options import Options
+from simharness.search.workers import Workers
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario_files.emit import emit
+from simharness.support.code_digests import InstalledCode
+from tests.services.apps import planned
+from tests.services.test_cores import Failing, from_workers  # noqa: F401  # a fixture
+
+distributed = pytest.importorskip("distributed")
+pytestmark = [pytest.mark.filterwarnings("ignore"), pytest.mark.usefixtures("from_workers")]
+
+
+def local_cluster(workers: int, *, processes: bool = False):
+    return distributed.LocalCluster(
+        n_workers=workers,
+        threads_per_worker=1,
+        processes=processes,
+        host="127.0.0.1",
+        protocol="tcp://",
+        dashboard_address="127.0.0.1:0",
+        memory_limit=0,
+    )
+
+
+@contextmanager
+def session_on(dask_cluster, warnings: list[str], **options) -> Iterator[session_options.Session]:
+    with (
+        closing(Cluster(dask_cluster.scheduler_address, Path(".simharness"), warnings.append)) as cluster,
+        session_options.using(Options(**options)) as session,
+    ):
+        session.cluster = cluster
+        yield session
+
+
+class ProcessId(NamedTuple):
+    number: int = 0
+
+    def __call__(self, _kinds) -> int:
+        return os.getpid()
+
+
+def process_of_a_job(workers: Workers) -> int:
+    workers.expect([ProcessId()], left=10)
+    workers.serve()
+    return workers.result(ProcessId())
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    while not condition():
+        time.sleep(0.02)
+
+
+def has_ended(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except ProcessLookupError:
+        return True
+    return False
+
+
+def search_for_the_bug(session: session_options.Session):
+    with pytest.raises(PropertyFailedError) as raised:
+        planned.sells_two_seats()
+    stats = session.stats("sells_two_seats")
+    return emit(raised.value.failure.scenario), stats.rows, stats.counters, stats.fault_list.entries
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+def test_a_worker_that_is_killed_in_mid_search_changes_no_result(
+    from_workers: list[str],  # noqa: F811  # the fixture
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("simharness.search.shrinking.MAX_RUNS", 10)
+    with session_options.using(Options(seed=0)) as session:
+        on_one_core = search_for_the_bug(session)
+
+    warnings: list[str] = []
+    with local_cluster(2, processes=True) as dask_cluster, session_on(dask_cluster, warnings, seed=0) as session:
+        victims = [dask_cluster.workers[0].pid]
+        send = Workers._send_to_worker
+
+        def send_and_kill(*arguments) -> None:
+            send(*arguments)
+            if from_workers and victims:
+                os.kill(victims.pop(), signal.SIGKILL)
+
+        monkeypatch.setattr(Workers, "_send_to_worker", send_and_kill)
+        assert search_for_the_bug(session) == on_one_core
+    assert set(from_workers) == {"ExampleJob", "_CandidateJob"}
+    assert ["Its examples run elsewhere" in warning for warning in warnings] == [True]
+
+
+@pytest.mark.slow
+def test_a_worker_may_join_late_and_keeps_its_process_until_the_pool_closes() -> None:
+    warnings: list[str] = []
+    with local_cluster(0) as dask_cluster, session_on(dask_cluster, warnings) as session:
+        workers = session.workers
+        workers.begin(KINDS, [])
+        assert process_of_a_job(workers) == os.getpid()
+        assert ["the cluster has no workers" in warning for warning in warnings] == [True]
+
+        dask_cluster.scale(1)
+        wait_until(lambda: process_of_a_job(workers) != os.getpid())
+        child = process_of_a_job(workers)
+        assert process_of_a_job(workers) == child
+        workers.close()
+        wait_until(lambda: has_ended(child))
+        assert process_of_a_job(workers) not in (child, os.getpid())
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+def test_the_search_outlives_the_scheduler() -> None:
+    warnings: list[str] = []
+    with local_cluster(1) as dask_cluster, session_on(dask_cluster, warnings) as session:
+        session.workers.begin(KINDS, [])
+        assert process_of_a_job(session.workers) != os.getpid()
+        dask_cluster.close()
+        assert process_of_a_job(session.workers) == os.getpid()
+    assert warnings
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+def test_a_job_that_has_begun_to_fail_on_the_cluster_outlasts_the_time_limit(tmp_path: Path) -> None:
+    jobs = (Failing(number, tmp_path / "release") for number in range(10))
+    with local_cluster(1) as dask_cluster, session_on(dask_cluster, []) as session:
+        session.workers.begin(KINDS, [])
+        results = [result for _, result in session.workers.map(jobs, lambda: 10, is_time_up=lambda: True)]
+    assert results == [0, 1]
+
+
+@pytest.mark.slow
+def test_a_worker_with_other_code_gets_no_job(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.syspath_prepend(tmp_path)
+    (tmp_path / "app.py").write_text("limit = 1")
+    code = InstalledCode.of_this_process(outputs=tmp_path / "out")
+    monkeypatch.setattr(InstalledCode, "of_this_process", lambda _: code)
+    (tmp_path / "app.py").write_text("limit = 2")
+    (tmp_path / "out").mkdir()
+    (tmp_path / "out" / "scenario.toml").touch()
+    assert code.differences_here() == [str(tmp_path / "app.py")]
+
+    warnings: list[str] = []
+    with local_cluster(1) as dask_cluster, session_on(dask_cluster, warnings) as session:
+        session.workers.begin(KINDS, [])
+        assert process_of_a_job(session.workers) == os.getpid()
+    assert ["app.py differs from this machine" in warning for warning in warnings] == [True]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("address", "error"), [("tcp://127.0.0.1:9", "no scheduler answers"), ("", "is empty")])
+def test_a_bad_address_is_a_usage_error(address: str, error: str, tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "pytest", f"--sim-dask={address}"]
+    variables = {**os.environ, "DASK_DISTRIBUTED__COMM__TIMEOUTS__CONNECT": "0.2s"}
+    done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
+    assert done.returncode == pytest.ExitCode.USAGE_ERROR
+    assert done.stderr.startswith(f"ERROR: --sim-dask: {error}"), done.stderr
