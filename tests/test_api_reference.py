@@ -18,11 +18,12 @@ from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.process_formats.service_test import TEST_RETURNED
 from simharness.simulator.scenario.assertions import worst_outcome
 from simharness.stateful.seeded_examples import SeededExamples
+from simharness.support.code_reference import load_reference
 from simharness.support.public_names import origins, public_modules
-from simharness.sweep.task import Task
 from simharness.systems.swim import assertions
 from tests.documents import block
 from tests.processes.executable.support import what_is_missing
+from tests.services.random_runs import random_runs
 
 PAGE = "docs/reference/api.md"
 MAIN_CLASSES = (
@@ -130,6 +131,6 @@ def test_the_examples_of_service_tests_pass(project: Path) -> None:
     for file, text in files.items():
         project.joinpath(file).write_text(text, "utf-8")
         for function in findall(r"def (test_\w+)", text):
-            run = Task(f"{file}::{function}").load().example(0, {}).ran.run
+            run = next(random_runs(load_reference(f"{file}:{function}")))
             assert (run.abort, worst_outcome(run.verdicts)) == (None, "Pass"), run.trace.of_kind("ProgramFailed")
             assert run.trace.of_kind(TEST_RETURNED)

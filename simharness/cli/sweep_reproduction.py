@@ -62,14 +62,7 @@ def reproduce(args: argparse.Namespace, target: SweepTarget, row: SweepRow, comp
 def _repeat_sweep_command(args: argparse.Namespace, target: SweepTarget, row: SweepRow) -> str:
     """Return the sweep command that repeats a failure which no scenario file shows."""
     twice = ["--twice"] if args.twice else []
-    if row.get("trial"):
-        # This run's faults were planned from the earlier rows, so those must run again too.
-        words = ["simharness", "sweep", target.name, f"--seeds={args.seeds}"]
-        if args.shard:
-            words.append(f"--shard={args.shard}")
-        command = shlex.join([*words, *twice, *target.overrides.words(), "--stop-at-first"])
-    else:
-        command = target.sweep_command(row["seed"], row["case"], *twice)
+    command = target.sweep_command(row["seed"], row["case"], *twice)
     if args.shrink:
         command += "  (not shrunk: no assertion of the file shows it)"
     return command

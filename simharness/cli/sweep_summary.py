@@ -1,6 +1,6 @@
 """Prints the result of `simharness sweep` as text or JSON, and decides its exit code.
 
-A sweep runs a target (a scenario or a test) with many seeds. Each run gives a row, a JSON object with
+A sweep runs a target (a scenario or a property) with many seeds. Each run gives a row, a JSON object with
 its `seed` and `outcome`, and `Totals` adds the rows up. `args` is the sweep's command line. The text
 has one labelled field per line, and omits empty fields:
 
@@ -18,13 +18,10 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
-import msgspec
-
 from simharness.cli import formatting
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.sweep_reproduction import reproduce, write_scenario
 from simharness.search.coverage.counters import ignored_counts
-from simharness.search.coverage.fault_coverage import FaultCoverage, not_tried_lines
 from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.program_report import ignored_lines
 from simharness.search.result_record import FILES_UNSEEN
@@ -49,8 +46,6 @@ class Summary(NamedTuple):
     resumed: int
     """The number of rows that came from the row file."""
     seconds: int
-    fault_coverage: list[FaultCoverage]
-    """For a service test: the single faults that it has tried. Each shard has its own entry."""
 
     @property
     def worst_failure(self) -> str | None:
@@ -94,7 +89,6 @@ def summary_as_json(args: argparse.Namespace, target: SweepTarget, summary: Summ
         "maxima": _json_counts(totals.maxima),
         "counters": {case: _json_counts(counters) for case, counters in totals.counters.items()},
         "faults_without_effect": totals.faults_without_effect,
-        "fault_coverage": msgspec.to_builtins(summary.fault_coverage),
         "untested": totals.untested,
         "uncovered": summary.uncovered,
         "differs": summary.comparison.lines,
@@ -155,8 +149,6 @@ def print_summary(args: argparse.Namespace, target: SweepTarget, summary: Summar
 def _print_coverage(args: argparse.Namespace, target: SweepTarget, summary: Summary) -> None:
     """Print which faults and events the sweep exercised, and which it did not."""
     totals = summary.totals
-    for coverage in summary.fault_coverage:
-        _print_block("tried", [*coverage.lines("--seeds"), *not_tried_lines(coverage.not_tried)])
     _print_counters(args, target, summary)
     for kind in totals.faults_without_effect:
         remark = "" if target.requires_effect(kind) else "; the property does not require one"

@@ -76,11 +76,11 @@ def test(system: Any = None, /, **strategies: SearchStrategy[Any]) -> Callable[.
             run_test(declared, pytest_arguments)
 
         def searchable() -> Any:
-            """Return the test without fixtures, for a sweep."""
-            from simharness.services.search import searchable_for_sweep  # noqa: PLC0415  # not needed in the test peer
+            """Return the test without fixtures, for benchmarks and tests that run single examples."""
+            from simharness.services.search import searchable_of  # noqa: PLC0415  # not needed in the test peer
 
             declared.take_decorators(run)
-            return searchable_for_sweep(declared)
+            return searchable_of(declared)
 
         run.__dict__.update(
             service_test=declared,  # the test peer finds the original function here

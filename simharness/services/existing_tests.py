@@ -174,7 +174,6 @@ def _make_searchable(test: ExistingTest, check: Callable[[Run, EventsByKind], Ev
         scenarios=scenarios,
         kind=runtime.kind,
         check=check,
-        goals={},
         needs_effect=False,  # a test with one thread has one schedule
         has_arguments=False,
         only_stalls=True,

@@ -121,7 +121,7 @@ def examples_of(target: str, test: Any) -> SeededExamples:
         raise InputError(
             file=target,
             field="TARGET",
-            rule="is not a property; name a subclass of SimulationMachine, or a function with `@sim.test`",
+            rule="is not a property; name a subclass of SimulationMachine",
         )
     # Scenario files refer to checks by name, so refuse a function that has no such reference.
     for assertion in machine.assertions:

@@ -80,8 +80,7 @@ def parallel_map(
 
     Args:
         function: A function of a module that the workers can import.
-        items: Its arguments. The iterator is polled again after `StopIteration` while tasks are
-            outstanding, so an item may depend on earlier results.
+        items: Its arguments.
         address: The address of the scheduler; empty for a cluster of `jobs` workers on this machine.
         jobs: The number of workers of that cluster.
 

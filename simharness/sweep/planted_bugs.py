@@ -22,7 +22,7 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.code_reference import load_reference
 from simharness.support.units import U63_MAX
-from simharness.sweep.scenario_targets import SearchableTarget
+from simharness.sweep.scenario_targets import PropertyTarget
 from simharness.sweep.target import FAILING, SweepRow, SweepTarget
 from simharness.sweep.task import Task
 
@@ -102,7 +102,7 @@ class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
             UnavailableError: If the search cannot run here, for example because a library is missing.
         """
         target = Task(self.searched_with, bugs=(self.name,)).target()
-        if isinstance(target, SearchableTarget):  # shrink as far as pytest does
+        if isinstance(target, PropertyTarget):  # shrink as far as pytest does
             target.max_shrink_runs = MAX_RUNS
             target.max_shrink_dispatches = MAX_TOTAL_DISPATCHES
         return target

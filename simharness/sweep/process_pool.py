@@ -43,8 +43,7 @@ def parallel_map(
 
     Args:
         function: A picklable function.
-        items: Its arguments. The iterator is polled again after each result, even if it has raised
-            `StopIteration` before. So an item may depend on earlier results.
+        items: Its arguments.
         jobs: The maximum number of workers.
         start: Called once in each worker, before its first item.
 

@@ -16,10 +16,10 @@ from msgspec.structs import replace
 
 from simharness.simulator.bundle.files import check_writable, read_named, structured_io
 from simharness.support import canonical_json
+from simharness.support.code_digests import code_digests
 from simharness.support.errors import InputError
 from simharness.support.output_directory import ignore_in_git
 from simharness.support.safe_repr import printable, text_of
-from simharness.support.code_digests import code_digests
 from simharness.sweep.target import RowForm, SweepRow
 
 _STDOUT_FD: Final = 1

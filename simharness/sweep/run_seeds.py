@@ -7,10 +7,6 @@ its run, so any process can compute it.
 `rows` passes a single iterator of runs through two stages. `resumed_rows` consumes the runs that an
 earlier sweep has saved, and `_compute_rows` executes the rest. For example, if a sweep of seeds 0 to
 9 finds four rows in its file, it yields those, then runs seeds 4 to 9 and appends their rows.
-
-A service test (`@sim.test`) also has a `Planner` in the main process, which chooses each run's faults
-from earlier results. The planner is deterministic if it is told every row once, in order. That
-includes saved rows, so a resumed sweep plans the same runs as an uninterrupted sweep.
 """
 
 from collections.abc import Callable, Generator, Iterator
@@ -18,11 +14,9 @@ from contextlib import closing
 from itertools import chain
 from typing import Final, NamedTuple
 
-from simharness.services.faults.planner import Planner
 from simharness.sweep import dask_cluster
 from simharness.sweep.process_pool import parallel_map
 from simharness.sweep.row_file import RowFile
-from simharness.sweep.service_target import ServiceTarget, findings_of
 from simharness.sweep.target import SweepRow
 from simharness.sweep.task import RunId, Task
 
@@ -34,27 +28,6 @@ class _SavedRow(NamedTuple):
     line: int
     run: RunId
     row: SweepRow
-
-
-class _PlannedRuns(Iterator[RunId]):
-    """Attaches the planner's next example to each run.
-
-    Unlike a normal iterator, this one can continue after `StopIteration`: it stops while the planner
-    waits for an earlier row. Do not wrap it in a generator, which would stop for good.
-
-    Both `parallel_map` functions ask again after each result. A sequential consumer never sees such
-    a pause, because `rows` tells the planner each row before the next run is requested.
-    """
-
-    def __init__(self, runs: Iterator[RunId], planner: Planner) -> None:
-        self._runs = runs
-        self._examples = planner.examples()
-
-    def __next__(self) -> RunId:
-        planned = next(self._examples, None)
-        if planned is None:  # the planner needs the result of an earlier run
-            raise StopIteration
-        return next(self._runs)._replace(planned=planned)
 
 
 def rows(
@@ -73,35 +46,14 @@ def rows(
         InputError: If the file belongs to another sweep, or other code wrote it.
     """
     runs = task.runs(seeds)
-    planner = start_planner(task, seeds)
-    if planner:
-        runs = _PlannedRuns(runs, planner)
     saved_rows = () if file is None else resumed_rows(file, runs, task.row)
     with closing(_compute_rows(task, runs, seeds=seeds, jobs=jobs, file=file, dask=dask)) as new_rows:
-        for row in chain(saved_rows, new_rows):
-            if planner:
-                planner.tell(findings_of(row))
-            yield row
-
-
-def start_planner(task: Task, seeds: range) -> Planner | None:
-    """Return a new planner if the target is a service test.
-
-    A single seed gets random faults instead, because a planner's first example has no faults.
-    """
-    target = task.target()
-    if isinstance(target, ServiceTarget) and _count_up_to(seeds, 2) > 1:
-        return target.begin_search(seeds[0])
-    return None
-
-
-def _count_up_to(seeds: range, limit: int) -> int:
-    return len(seeds[:limit])  # `len(seeds)` overflows for a huge range
+        yield from chain(saved_rows, new_rows)
 
 
 def _is_small(task: Task, seeds: range) -> bool:
-    run_count = _count_up_to(seeds, _FEW_RUNS + 1) * len(task.target().cases)
-    return run_count <= _FEW_RUNS
+    seed_count = len(seeds[: _FEW_RUNS + 1])  # `len(seeds)` overflows for a huge range
+    return seed_count * len(task.target().cases) <= _FEW_RUNS
 
 
 def _compute_rows(

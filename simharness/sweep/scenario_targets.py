@@ -2,7 +2,7 @@
 
 An example is the scenario that a seed produces, and to "draw" it means to generate it, as in Hypothesis.
 `ExampleTarget` implements everything but the drawing. `FileTarget` varies the seed of a fixed scenario,
-`PropertyTarget` draws from a property, and `service_target.py` adds service tests.
+and `PropertyTarget` draws from a property.
 
 A row holds only a summary, and often comes from another process. So the methods that trace, save or
 shrink a row first draw its example again from the seed.
@@ -31,7 +31,6 @@ from simharness.search.coverage.counters import injected_kinds
 from simharness.search.coverage.goals import Goal, GoalKind, Goals
 from simharness.search.determinism.process_comparison import Comparison, compare_processes
 from simharness.search.judge_run import ExampleResult, judge_example, label_of_run, run_example
-from simharness.search.loop import Searchable
 from simharness.search.options import Options
 from simharness.search.replay_commands import run_command
 from simharness.search.shrink.shrinker import Shrinker
@@ -90,9 +89,7 @@ class ExampleTarget(SweepTarget):
 
     def row(self, seed: int, case: Case, *, twice: bool = False) -> SweepRow:
         """Run a seed and return its row. With `twice`, or after a failure, a second run checks determinism."""
-        return self._row_of(seed, case, self.example(seed, case), twice=twice)
-
-    def _row_of(self, seed: int, case: Case, drawn: DrawnExample, *, twice: bool) -> SweepRow:
+        drawn = self.example(seed, case)
         example = drawn.ran  # drawing a stateful property already runs it
         if example is None:
             example = run_example(drawn.scenario, KINDS, drawn.limits)._replace(goals=drawn.goals)
@@ -195,11 +192,8 @@ class ExampleTarget(SweepTarget):
     def _example_of(self, row: SweepRow) -> DrawnExample:
         """Return a row's example. It is cached, because drawing a stateful property takes a whole run."""
         if self._cached is None or (self._cached.seed, self._cached.case) != (row["seed"], row["case"]):
-            self._cached = _CachedExample(row["seed"], row["case"], self._draw_again(row))
+            self._cached = _CachedExample(row["seed"], row["case"], self.example(row["seed"], row["case"]))
         return self._cached.example
-
-    def _draw_again(self, row: SweepRow) -> DrawnExample:
-        return self.example(row["seed"], row["case"])
 
     def _scenario_file(self, row: SweepRow, scenario: Scenario, recording: Recording | None = None) -> RunFile:
         fails = _is_shown_by_file(row)
@@ -269,14 +263,19 @@ def load_test(name: str, overrides: Overrides) -> LoadedTest:
         return LoadedTest(value, tuple(files_with_setup))
 
 
-class SearchableTarget(ExampleTarget):
-    """The common base of properties and service tests. A subclass sets `_test` in its constructor."""
+class PropertyTarget(ExampleTarget):
+    """A property. Each of its runs depends on its seed alone.
 
-    _test: Searchable
+    Raises:
+        InputError: If the test is not a property.
+    """
 
     def __init__(self, name: str, overrides: Overrides, loaded: LoadedTest) -> None:
         super().__init__(name, overrides)
         self._files_with_setup = loaded.files_with_setup
+        with self._using_overrides():
+            self._examples = examples_of(name, loaded.value)
+        self._test = self._examples.test
 
     def goals(self) -> Goals:
         """Return a missed goal for each file with automatic fixtures or set-up functions, which a sweep cannot run."""
@@ -288,22 +287,8 @@ class SearchableTarget(ExampleTarget):
 
     def coverage_gaps(self, totals: Totals) -> list[str]:
         """Return the counters that `--sim-fail-unreached` requires and that stayed zero."""
-        counters = totals.counters[""]  # these targets have a single, unnamed case
+        counters = totals.counters[""]  # a property has a single, unnamed case
         return [f"no {name}" for name in self._test.required(totals.faults) if not counters[name]]
-
-
-class PropertyTarget(SearchableTarget):
-    """A property. Each of its runs depends on its seed alone.
-
-    Raises:
-        InputError: If the test is not a property.
-    """
-
-    def __init__(self, name: str, overrides: Overrides, loaded: LoadedTest) -> None:
-        super().__init__(name, overrides, loaded)
-        with self._using_overrides():
-            self._examples = examples_of(name, loaded.value)
-        self._test = self._examples.test
 
     def draw(self, seed: int, case: Case) -> DrawnExample:
         """Return the example of a seed."""

@@ -11,8 +11,6 @@ from typing import NamedTuple
 
 from simharness.support.errors import InputError
 from simharness.sweep.row_file import read_rows
-from simharness.sweep.run_seeds import start_planner
-from simharness.sweep.service_target import findings_of
 from simharness.sweep.target import SweepRow
 from simharness.sweep.task import Task
 
@@ -31,18 +29,12 @@ def merged_rows(task: Task, seeds: range, paths: Sequence[Path]) -> Generator[Sw
     """
     shards = _open_shards(task, paths)
     count = len(shards)
-    # In a service test, each shard had its own planner, which chose the faults and tracked which were
-    # tried. Replaying the rows into new planners restores that coverage for the summary.
-    planners = {seed % count: start_planner(task, range(seed, seeds.stop, count)) for seed in seeds[:count]}
     for run in task.runs(seeds):
-        index = run.seed % count
-        shard = shards[index]
+        shard = shards[run.seed % count]
         row = next(shard.rows, None)
         if row is None or not run.matches(row):
             rule = f"the row of {run} is missing: the shard is not finished, or it has other seeds"
             raise InputError(file=str(shard.path), field="--merge", rule=rule)
-        if planner := planners[index]:
-            planner.tell(findings_of(row))
         yield row
 
 

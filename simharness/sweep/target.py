@@ -20,7 +20,6 @@ import msgspec
 from simharness.search.coverage.goals import KEY_PATTERN, Goal, Goals
 from simharness.search.coverage.vacuity import add_goals, missed_goals
 from simharness.search.determinism.process_comparison import Comparison
-from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.simulator.plugins.overrides import BUG, Overrides
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.safe_repr import printable
@@ -32,8 +31,6 @@ Case = Mapping[str, str]
 """One of the runs of a seed, such as `{"strategy": "ring"}`. It is empty if a seed has one run."""
 
 FAILING: Final = ("Fail", "Abort", "Diverged")
-REJECTED: Final = "Rejected"
-"""The outcome of a run that a service test has ended without a verdict, as with `assume`."""
 FILE_MARK: Final = "# Seed "
 """The start of the scenario file of a run."""
 
@@ -48,7 +45,7 @@ class RowForm(msgspec.Struct, kw_only=True):
 
     seed: Annotated[int, msgspec.Meta(ge=0)]
     case: dict[str, str]
-    outcome: Literal["Pass", "Inconclusive", "Fail", "Abort", "Diverged", "Rejected"]
+    outcome: Literal["Pass", "Inconclusive", "Fail", "Abort", "Diverged"]
     digest: str
     """Equal for equal runs."""
     failed: list[str] = []
@@ -66,10 +63,6 @@ class RowForm(msgspec.Struct, kw_only=True):
     """Figures to add up over all runs."""
     maxima: dict[str, _Count] = {}
     """Figures of which the sweep reports the maximum."""
-    trial: PlannedExample | None = None
-    """For a service test: the example that the planner chose for this run."""
-    findings: Findings | None = None
-    """For a service test: what the planner learns from this run."""
 
 
 class RunFile(NamedTuple):
@@ -261,7 +254,6 @@ class Totals:
         self.sums: Counter[str] = Counter()
         self.maxima: dict[str, int] = {}
         self.first: SweepRow | None = None
-        """The first row that was not rejected, or the latest row if all were."""
         self.failing: list[SweepRow] = []
         """The first few rows that are worse than Inconclusive."""
         self.undecided: SweepRow | None = None
@@ -290,7 +282,7 @@ class Totals:
         for name, value in row.get("maxima", {}).items():
             self.maxima[name] = max(value, self.maxima.get(name, 0))
         self._digest += int.from_bytes(blake2b(f"{case} {seed} {row['digest']}".encode(), digest_size=16).digest())
-        if self.first is None or self.first["outcome"] == REJECTED:
+        if self.first is None:
             self.first = row
         if outcome == "Inconclusive" and self.undecided is None:
             self.undecided = row
@@ -312,8 +304,6 @@ class Totals:
     @property
     def untested(self) -> list[str]:
         """The reasons why a Pass would be vacuous."""
-        if self.runs and self.outcomes[REJECTED] == self.runs:
-            return ["every example was rejected, by `assume` or by a checker with nothing to judge"]
         return list(missed_goals(self.goals))
 
     @property

@@ -7,7 +7,6 @@ Workers do not receive the target. They receive the `Task`, which holds only the
 build and cache their own target. The task's name decides which class that is:
 
     a name in a plugin's `targets`         the class that the plugin has registered
-    tests/test_x.py::test_y (`@sim.test`)  ServiceTarget
     a property, by test id or by name      PropertyTarget
     scenario.toml                          FileTarget
 
@@ -16,10 +15,10 @@ The `--bug` and `--option` arguments become `Overrides`, which the target applie
 
 from collections.abc import Iterator
 from functools import lru_cache
+from os.path import relpath
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
-from simharness.services.faults.planned_example import PlannedExample
 from simharness.simulator.plugins import registry
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.plugin import Plugin
@@ -31,7 +30,6 @@ from simharness.support.run_context.source_watch import SourceWatch, watching_so
 from simharness.support.safe_repr import printable
 from simharness.sweep.row_file import RowFileHeader
 from simharness.sweep.scenario_targets import FileTarget, PropertyTarget, load_test
-from simharness.sweep.service_target import ServiceTarget, planned_example_of
 from simharness.sweep.target import Case, SweepRow, SweepTarget
 
 TWICE_EVERY: Final = 20
@@ -43,8 +41,6 @@ class RunId(NamedTuple):
 
     seed: int
     case: Case
-    planned: PlannedExample | None = None
-    """For a service test: the faults and seeds of this run, chosen from earlier results."""
 
     def __str__(self) -> str:
         """Return the seed and the values of the case."""
@@ -52,9 +48,7 @@ class RunId(NamedTuple):
 
     def matches(self, row: SweepRow) -> bool:
         """Return whether a row is the result of this run."""
-        if row["seed"] != self.seed or row["case"] != self.case:
-            return False
-        return self.planned is None or self.planned == planned_example_of(row)
+        return bool(row["seed"] == self.seed and row["case"] == self.case)
 
 
 class Task(NamedTuple):
@@ -98,8 +92,6 @@ class Task(NamedTuple):
         target = self.target()
         twice = self.twice or run.seed % TWICE_EVERY == 0
         with watching_sources(_source_watch(self)):
-            if run.planned and isinstance(target, ServiceTarget):
-                return target.planned_row(run.seed, run.planned, twice=twice)
             return target.row(run.seed, run.case, twice=twice)
 
 
@@ -111,7 +103,7 @@ def _source_watch(_task: Task) -> SourceWatch:
 
 @lru_cache(maxsize=1)
 def _target(task: Task) -> SweepTarget:
-    """Resolve the task's name as a registered target, a test or property, or a scenario file, in this order."""
+    """Resolve the task's name as a registered target, a property, or a scenario file, in this order."""
     name = task.name
     if (plugin := registry.plugin_with("targets", name)) is not None:
         return _registered_target(task, plugin)
@@ -119,7 +111,11 @@ def _target(task: Task) -> SweepTarget:
     if SEPARATOR in name or registry.plugin_with("properties", name) is not None:
         test = load_test(name, overrides)
         if hasattr(test.value, "service_test"):
-            return ServiceTarget(name, overrides, test)
+            rule = (
+                f"{name} is a service test, which only pytest searches. "
+                f"Run `pytest {_pytest_id(name, test.value)} --sim-examples=N`, and add `--sim-dask=ADDRESS` for a cluster"
+            )
+            raise UsageError("TARGET", rule)
         return PropertyTarget(name, overrides, test)
     if name.endswith(".py") or not (Path(name).exists() or name.endswith(".toml")):
         names = ", ".join([*registry.names("targets"), *registry.names("properties")])
@@ -129,6 +125,12 @@ def _target(task: Task) -> SweepTarget:
         )
         raise UsageError("TARGET", rule)
     return FileTarget(name, overrides, load(name, registry.KINDS, reconfigure=overrides.reconfigure).scenario)
+
+
+def _pytest_id(name: str, test: Any) -> str:
+    """Return the id of a service test for pytest, which takes a file where a sweep also takes a module."""
+    file = relpath(test.service_test.namespace["__file__"])
+    return f"{file}{SEPARATOR}{name.partition(SEPARATOR)[2]}"
 
 
 def _registered_target(task: Task, plugin: Plugin) -> SweepTarget:

@@ -1,7 +1,7 @@
 """Runs examples for `recall.py`, in the environment of a real system and with the simharness under measurement.
 
-`search TEST SEED PARAMETERS` runs a sweep, and `replay FILE` runs one file. Each line of input asks for one example, and
-the answer is a line of JSON.
+`search TEST SEED PARAMETERS` runs the examples of a search, and `replay FILE` runs one file.
+Each line of input asks for one example, and the answer is a line of JSON.
 """
 
 import ast
@@ -9,37 +9,46 @@ import json
 import sys
 from collections.abc import Generator
 from contextlib import closing, redirect_stdout
-from unittest.mock import patch
+from itertools import islice
 
 from hypothesis import strategies as st
 
 from simharness.search.judge_run import ExampleResult, judge_first_run, run_example
+from simharness.search.loop import NeedsExecutablesError
+from simharness.search.settings import seed_number
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario_files.loader import load
-from simharness.sweep import scenario_targets
-from simharness.sweep.run_seeds import rows
-from simharness.sweep.target import REJECTED
-from simharness.sweep.task import Task
+from simharness.support.run_context.source_watch import watching_sources
+from simharness.sweep.scenario_targets import load_test
 
 MAX_RUNS = 100_000
 
 
-def search(test: str, seed: str, parameters: str) -> Generator[ExampleResult]:
-    """Yield the results of a sweep. It cannot run `parametrize`, so those values become strategies."""
-    strategies = scenario_targets.load_test(test, Overrides()).value.service_test.strategies
-    strategies.update({name: st.just(ast.literal_eval(text)) for name, text in json.loads(parameters)})
-    results: list[ExampleResult] = []
+def search(test_id: str, seed: str, parameters: str) -> Generator[ExampleResult]:
+    """Yield the results of a search, without confirming or shrinking a failure.
 
-    def judge_once(example, kinds, **_):
-        results.append(judge_first_run(example, kinds))
-        return results[-1]
+    Only pytest can run `parametrize`, so those values become strategies.
+    """
+    test = load_test(test_id, Overrides()).value
+    fixed_arguments = {name: st.just(ast.literal_eval(text)) for name, text in json.loads(parameters)}
+    test.service_test.strategies.update(fixed_arguments)
+    searchable = test.searchable()
+    with watching_sources():  # the examples share their cache of serial runs
+        try:
+            yield from planned_results(searchable, int(seed))
+        except NeedsExecutablesError as error:
+            yield from planned_results(searchable.with_executables(error.reason), int(seed))
 
-    # A sweep would run each failing example three more times: once to confirm it, and twice for its file.
-    with patch.object(scenario_targets, "judge_example", judge_once):
-        for row in rows(Task(test), range(int(seed), int(seed) + MAX_RUNS), jobs=1):
-            if row["outcome"] != REJECTED:
-                yield results.pop()
+
+def planned_results(searchable, seed: int) -> Generator[ExampleResult]:
+    planner = searchable.planner(seed_number(seed))
+    for planned in islice(planner.examples(), MAX_RUNS):
+        job = searchable.draw(planned)
+        finished = searchable.read(job, job(KINDS))
+        planner.tell(finished.findings)
+        if not finished.findings.is_rejected:
+            yield judge_first_run(finished.example, KINDS)
 
 
 def replay(file: str) -> Generator[ExampleResult]:

@@ -167,6 +167,7 @@ def test_a_worker_with_other_code_gets_no_job(tmp_path: Path, monkeypatch: pytes
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 @pytest.mark.parametrize(("address", "error"), [("tcp://127.0.0.1:9", "no scheduler answers"), ("", "is empty")])
 def test_a_bad_address_is_a_usage_error(address: str, error: str, tmp_path: Path) -> None:
     command = [sys.executable, "-m", "pytest", f"--sim-dask={address}"]

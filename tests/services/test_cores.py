@@ -1,7 +1,6 @@
 """A search and its shrink have one result on any number of cores."""
 
 import os
-import re
 import time
 from itertools import takewhile
 from pathlib import Path
@@ -13,19 +12,13 @@ from simharness.cli.main import main
 from simharness.search import session_options
 from simharness.search.coverage.fault_coverage import fault_coverage
 from simharness.search.coverage.fault_list import FaultList
-from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.failures import PropertyFailedError
 from simharness.search.options import Options
 from simharness.search.workers import Workers, available_cores
 from simharness.services.faults.planner import BaselinePlanner
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.run import simulate
 from simharness.simulator.scenario_files.emit import emit
 from simharness.support.run_context.progress import notify_failure
-from simharness.sweep.row_file import RowFile
-from simharness.sweep.run_seeds import rows
-from simharness.sweep.target import Totals
-from simharness.sweep.task import Task
 from tests.services.apps import planned, prepared
 from tests.services.test_planner import findings_of, request
 
@@ -59,43 +52,9 @@ def test_two_cores_find_and_shrink_what_one_does(from_workers: list[str], monkey
     assert set(from_workers) == {"ExampleJob", "_CandidateJob"}
 
 
-@pytest.mark.slow
-def test_a_seed_has_one_result_in_pytest_on_one_core_on_two_on_dask_and_when_resumed(tmp_path: Path) -> None:
-    task, path = Task("tests.services.apps.planned::reads_again"), tmp_path / "rows.ndjson"
-    target, whole = task.load(), list(rows(task, range(8), jobs=1))
-    assert [any(row["faults"].values()) for row in whole] == [False, True, True, False, False, True, True, True]
-    assert simulate(target.file_of(whole[5]).scenario).digest == whole[5]["digest"]
-    for count, jobs in ((2, 1), (8, 2)):
-        with RowFile(path, task.header()) as file:
-            assert list(rows(task, range(count), jobs, file)) == whole[:count]
-    with session_options.using(Options(seed=0, examples=8)) as session:
-        planned.reads_again()
-        result = session.stats("reads_again")
-    assert (Totals(whole).counters[""], target.fault_coverage()) == (
-        result.counters,
-        [fault_coverage(result.fault_list)],
-    )
-    pytest.importorskip("distributed")
-    assert list(rows(task, range(8), jobs=2, dask="")) == whole
-
-
-@pytest.mark.slow
-def test_a_sweep_names_the_failed_assertion_and_the_fault_coverage(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("simharness.cli.commands.sweep_command.SWEEPS", tmp_path)
-    monkeypatch.setattr("simharness.cli.sweep_reproduction.SWEEPS", tmp_path)
-    monkeypatch.setattr("simharness.cli.commands.sweep_command._compare_processes", lambda *_: Comparison())
-    words, file = ["sweep", "tests.services.apps.planned::sells_two_seats", "--seeds=0..5"], str(tmp_path / "rows")
-    for more in (["--jobs=1", "--out", file], ["--merge", file]):
-        assert main([*words, *more]) == 1
-        out = capsys.readouterr().out
-        assert re.search(r"(?s)tried +5 examples.* single faults.*first +seed \d: [^\n]*assert 1 == 2", out), out
-
-
-def test_a_sweep_that_rejects_each_example_is_inconclusive() -> None:
-    totals = Totals(rows(Task("tests.services.apps.cases::rejects_all"), range(2), jobs=1))
-    assert (totals.outcomes, totals.is_inconclusive) == ({"Rejected": 2}, True)
+def test_a_sweep_refuses_a_service_test_and_names_the_pytest_command(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["sweep", "tests.services.apps.planned::sells_two_seats", "--seeds=0..5"]) == 2
+    assert "planned.py::sells_two_seats --sim-examples=N`, and add `--sim-dask=ADDRESS`" in capsys.readouterr().err
 
 
 def test_a_map_waits_for_results_and_raises_an_error_of_its_source_in_turn() -> None:

@@ -88,10 +88,11 @@ def test_a_message_with_a_value_is_not_saved(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_sweep_saves_no_message_with_a_value(tmp_path: Path) -> None:
-    (tmp_path / "test_key.py").write_text(TEST.replace("size != 7", 'size != 7, os.environ["KEY"]'))
+    (tmp_path / "test_key.py").write_text(TEST.replace("size != 7", 'os.environ["KEY"] == "other"'))
     (tmp_path / "local.env").write_text("KEY=made-up")
-    sweep = ["simharness", "sweep", "test_key.py::test_fails", "--seeds=1", "--jobs=1", "--out=rows.ndjson"]
+    subprocess.run([sys.executable, "-m", "pytest", "--sim-examples=1"], cwd=tmp_path, capture_output=True, check=False)
+    (file,) = tmp_path.glob(".simharness/failures/*/scenario.toml")
+    sweep = ["simharness", "sweep", str(file), "--seeds=1", "--jobs=1", "--out=rows.ndjson"]
     subprocess.run([sys.executable, "-m", *sweep], cwd=tmp_path, capture_output=True, check=False)
-    saved = [*tmp_path.rglob("*.toml"), tmp_path / "rows.ndjson"]
-    assert len(saved) > 1
-    assert [path.name for path in saved if "made-up" in path.read_text()] == []
+    (swept,) = tmp_path.glob(".simharness/sweeps/*.toml")
+    assert ["made-up" in path.read_text() for path in (swept, tmp_path / "rows.ndjson")] == [False, False]

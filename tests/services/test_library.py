@@ -1,13 +1,15 @@
 """Stalls and pauses hit the test function and the code that it calls."""
 
+from itertools import islice
+
 import pytest
 
 import simharness as sim
 from simharness.search import session_options
 from simharness.search.options import Options
 from simharness.simulator.scenario.mutations import PeerPause, Stall
-from simharness.sweep.task import Task
 from tests.services.apps import library
+from tests.services.random_runs import random_runs
 from tests.services.test_false_alarms import errors_of, require_tracer
 
 pytestmark = pytest.mark.slow
@@ -20,8 +22,7 @@ def _session_without_files():
 
 
 def runs_of(test, count: int):
-    target = Task(f"{test.__module__}::{test.service_test.bound_name()}").load()
-    return (target.example(seed, {}).ran.run for seed in range(count))
+    return islice(random_runs(test), count)
 
 
 def stalled_lines(run) -> list[str]:

@@ -203,15 +203,6 @@ def test_a_known_failure_of_a_check_is_replayed_with_executables(checked_project
     assert (len(found["failures"]), len(replayed["failures"]), replayed["examples"]) == (1, 1, 0)
 
 
-@pytest.mark.slow
-@pytest.mark.nightly
-def test_a_sweep_of_a_check_gets_executables(checked_project: Path) -> None:
-    write(checked_project, {"test_web.py": _SIMPLEST_EXAMPLE_HAS_NO_CHECK.format(otherwise="reject()")})
-    command = [sys.executable, "-m", "simharness", "sweep", "test_web::test_checked", "--seeds=0..5", "--jobs=1"]
-    done = subprocess.run(command, cwd=checked_project, capture_output=True, text=True, check=False)
-    assert (done.returncode, "Not serializable" in done.stdout) == (1, True), done.stdout + done.stderr
-
-
 _TIME_ENDS_AT_A_FAILURE = """
 from simharness.pytest_plugin.progress import TerminalObserver
 from simharness.services.orchestrator.orchestrator import Orchestrator

@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 import sys
+from itertools import islice
 from unittest import mock
 
 import pytest
@@ -12,7 +13,7 @@ from hypothesis import strategies as st
 
 import simharness as sim
 from simharness.search import session_options
-from simharness.search.coverage.goals import EFFECT, Goal, GoalKind
+from simharness.search.coverage.goals import EFFECT
 from simharness.search.coverage.vacuity import missed_goals
 from simharness.search.failures import PropertyFailedError
 from simharness.search.options import FIX, Options
@@ -20,9 +21,9 @@ from simharness.search.settings import SettingError
 from simharness.services.faults.planned_example import PlannedExample
 from simharness.simulator.engine.execution import Limits
 from simharness.support.errors import RefusedError
-from simharness.sweep.task import Task
 from tests.documents import ROOT, block, play
 from tests.services.apps import cases
+from tests.services.random_runs import random_runs
 
 
 def run_on(system) -> None:
@@ -60,9 +61,8 @@ def test_arguments_shrink_with_the_faults() -> None:
 @pytest.mark.nightly
 def test_faults_stay_in_their_blocks() -> None:
     """After a block, each service answers at the first attempt. The file of an example repeats its run."""
-    examples, faults = Task(f"{cases.__name__}::has_faults_only_in_blocks").load(), 0
-    for seed in range(25):
-        run = examples.example(seed, {}).ran.run
+    faults = 0
+    for run in islice(random_runs(cases.has_faults_only_in_blocks), 25):
         assert [verdict.outcome for verdict in run.verdicts] == ["Pass"]
         assert run.scenario.test.arguments["number"] != "2"
         assert sim.simulate(run.scenario).digest == run.digest
@@ -79,11 +79,6 @@ def test_faults_stay_in_their_blocks() -> None:
 def test_an_explicit_example_runs_first() -> None:
     with pytest.raises(PropertyFailedError, match="123456 < 10"):
         cases.fails_its_example()
-
-
-def test_a_sweep_says_that_it_leaves_out_explicit_examples() -> None:
-    example = Task(f"{cases.__name__}::fails_its_example").load().example(0, {})
-    assert example.ran.goals[Goal(GoalKind.EXAMPLE, "fails_its_example")] is False
 
 
 def search_of(test, **options):
@@ -247,7 +242,7 @@ def test_a_missing_server_says_how_to_install_it() -> None:
 @pytest.mark.slow
 @pytest.mark.nightly
 def test_the_starter_finds_its_bug_and_passes_without_it(tmp_path) -> None:
-    """The file of the failure and a sweep agree with pytest, before and after the fix."""
+    """The file of the failure agrees with pytest, before and after the fix."""
     play(block("docs/reference/services.md", "play", "new").text, tmp_path)
     project, environment = tmp_path / "bank", {**os.environ, "PYTHONPATH": str(ROOT)}
 
@@ -265,10 +260,6 @@ def test_the_starter_finds_its_bug_and_passes_without_it(tmp_path) -> None:
     wallet.write_text(wallet.read_text("utf-8").replace("(id text,", "(id text primary key,"), "utf-8")
     assert run("simharness", "run", file).returncode == 0
     assert run("pytest", "-q", "--hypothesis-seed=1", "--sim-examples=30").returncode == 0
-    swept = run(
-        "simharness", "sweep", "tests/test_wallet.py::test_each_deposit_is_booked_once", "--seeds=0..40", "--jobs=1"
-    )
-    assert swept.returncode == 0, swept.stdout + swept.stderr
 
 
 def test_a_blob_is_refused_with_the_remedy() -> None:

@@ -1,6 +1,6 @@
 """`simharness sweep`: run a target with many seeds in parallel, and summarise the results.
 
-The target is a scenario file, a property, a service test or a name that a system has registered.
+The target is a scenario file, a property or a name that a system has registered.
 It may have several cases (combinations of options), and each seed runs once per case. Every run
 yields a row, and `Totals` adds the rows up. With `--out`, rows are also saved in a row file, so that
 a sweep can be resumed, or split into shards and merged later.
@@ -27,7 +27,6 @@ from simharness.support.errors import UsageError
 from simharness.support.units import NS_PER_S, U63_MAX
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.run_seeds import rows
-from simharness.sweep.service_target import ServiceTarget
 from simharness.sweep.shards import merged_rows
 from simharness.sweep.target import FILE_MARK, SweepRow, SweepTarget, Totals
 from simharness.sweep.task import Task
@@ -80,8 +79,7 @@ def run(args: argparse.Namespace) -> int:
     # A small sweep misses rare events by chance, so its coverage is checked only on request.
     is_large = target.coverage_from_seeds is not None and totals.seeds >= target.coverage_from_seeds
     uncovered = target.coverage_gaps(totals) if args.fail_unreached or is_large else None
-    fault_coverage = target.fault_coverage() if isinstance(target, ServiceTarget) else []
-    summary = Summary(totals, _compare_processes(target, totals), uncovered, resumed, seconds, fault_coverage)
+    summary = Summary(totals, _compare_processes(target, totals), uncovered, resumed, seconds)
 
     trace = list(target.trace(totals.first)) if args.trace and totals.first else []
     if args.emit is not None and totals.first:

@@ -22,8 +22,6 @@ class GoalKind(StrEnum):
     """An operation of a history gets the answer `ok`."""
     SETUP = auto()
     """The test's fixtures run. A sweep cannot run them, and adds this goal as missed to say so."""
-    EXAMPLE = auto()
-    """The test's `@example`s run. As with `SETUP`, a sweep adds this goal as missed."""
     ASSERTION = auto()
     """An assertion gets a verdict other than Inconclusive."""
     CHECK = auto()

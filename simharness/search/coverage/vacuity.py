@@ -53,7 +53,6 @@ _MESSAGES: Final = {
         "Check the servers and the clients' timeout"
     ),
     GoalKind.SETUP: "{} has fixtures or set-up functions, which a sweep does not run, so pytest's verdict may differ",
-    GoalKind.EXAMPLE: "{} has an `@example`, which a sweep does not run, so pytest's verdict may differ",
     GoalKind.ASSERTION: "every verdict of {} is Inconclusive: the run ended before it was decided. " + _MORE_TIME,
     GoalKind.CHECK: "every verdict of {} is Inconclusive: the check found no case to judge. " + _MORE_TIME,
     GoalKind.TEMPLATE: "{} gave no assertion in any example. It needs peers of its kind, a quiet phase (`quiet_ms`) or its fault",

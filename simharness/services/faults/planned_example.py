@@ -1,7 +1,7 @@
 """The data that passes between a planner and the workers that run its examples.
 
 The planner sends out a `PlannedExample` and gets `Findings` back. Both are plain data, so they can
-cross process boundaries and be stored in a sweep's results.
+cross process boundaries.
 
 A *baseline* is an example without faults. A *site* is a class of similar interactions, and a
 *visit* is one occurrence of a site. A *variant* is a way in which a visit can go wrong, such as a

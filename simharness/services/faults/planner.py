@@ -29,7 +29,10 @@ from simharness.services.faults.planned_example import Findings, PlannedExample,
 from simharness.simulator.process_formats.interactions import RequestEffect, Site
 
 MAX_LAG: Final = 32
-"""The lag is the number of examples that are planned but have no result yet."""
+"""The lag is the number of examples that are planned but have no result yet.
+
+It affects the plan, so it must not depend on the number of workers.
+"""
 _MIN_LAG: Final = 4
 """The lag once the first example has been judged."""
 _EXAMPLES_PER_LAG_STEP: Final = 4
@@ -50,7 +53,6 @@ class Planner(ABC):
         has_arguments: Whether the test draws arguments.
         shares_starts: Whether examples share a *start*, the part of a run before the test
             function begins, so that they can resume from one snapshot.
-        max_lag: The maximum number of examples that can run at the same time; at least `_MIN_LAG`.
         examples_before: How many examples earlier searches have added to the same result.
             Example numbers continue from there.
     """
@@ -61,14 +63,12 @@ class Planner(ABC):
         *,
         has_arguments: bool = False,
         shares_starts: bool = False,
-        max_lag: int = MAX_LAG,
         examples_before: int = 0,
     ) -> None:
         self.fault_list = FaultList()
         self._seed = seed
         self._has_arguments = has_arguments
         self._shares_starts = shares_starts
-        self._max_lag = max_lag
         self._examples_before = examples_before
         self._planned_count = 0
         self._running: deque[PlannedExample] = deque()
@@ -124,7 +124,7 @@ class Planner(ABC):
         if not self.fault_list.examples:
             return 1  # all other examples depend on the first
         # Later results change the plan less, so we can plan further ahead.
-        return max(_MIN_LAG, min(self.fault_list.examples // _EXAMPLES_PER_LAG_STEP, self._max_lag))
+        return max(_MIN_LAG, min(self.fault_list.examples // _EXAMPLES_PER_LAG_STEP, MAX_LAG))
 
     def _new_baseline(self) -> PlannedExample:
         start = ""
