@@ -1,6 +1,7 @@
 """`pytest --sim-dask`: a search has the same result on a cluster, whatever happens to its workers."""
 
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -22,6 +23,7 @@ from simharness.simulator.scenario_files.emit import emit
 from simharness.support.code_digests import InstalledCode
 from tests.services.apps import planned
 from tests.services.test_cores import Failing, from_workers  # noqa: F401  # a fixture
+from tests.services.test_runtime import checked_project, searches_in  # noqa: F401  # a fixture
 
 distributed = pytest.importorskip("distributed")
 pytestmark = [pytest.mark.filterwarnings("ignore"), pytest.mark.usefixtures("from_workers")]
@@ -175,3 +177,25 @@ def test_a_bad_address_is_a_usage_error(address: str, error: str, tmp_path: Path
     done = subprocess.run(command, cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
     assert done.returncode == pytest.ExitCode.USAGE_ERROR
     assert done.stderr.startswith(f"ERROR: --sim-dask: {error}"), done.stderr
+
+
+_EACH_JOB_SEEMS_SLOW = """
+from simharness.search.workers import Workers
+
+Workers._usual_seconds = lambda _: 600
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+def test_pytest_gives_a_consistency_check_the_same_result_on_a_cluster(checked_project: Path) -> None:  # noqa: F811  # the fixture
+    (checked_project / "conftest.py").write_text(_EACH_JOB_SEEMS_SLOW)
+    options = ("-k", "checked", "--hypothesis-seed=0", "--sim-examples=6", "--sim-shrink-seconds=0")
+    (alone,) = searches_in(checked_project, *options)
+    shutil.rmtree(checked_project / ".simharness")
+    with local_cluster(1) as dask_cluster:
+        (together,) = searches_in(checked_project, *options, f"--sim-dask={dask_cluster.scheduler_address}")
+    assert [search["fault_coverage"]["processes"] for search in (alone, together)] == [1, 2]
+    for field in ("verdict", "examples", "failures"):
+        assert together[field] == alone[field]
+    assert together["fault_coverage"]["consistency"] == alone["fault_coverage"]["consistency"]
