@@ -62,7 +62,10 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
         "type": _parse_count,
         "help": "run a service test in up to N processes (default: one per core)",
     },
-    "--sim-dask": {"metavar": "ADDRESS", "help": "also run service tests on the workers of this Dask scheduler"},
+    "--sim-dask": {
+        "metavar": "ADDRESS",
+        "help": "also run service tests on the workers of this Dask scheduler; they receive all environment variables",
+    },
     "--sim-check-determinism": {"action": "store_true", "help": "run every example twice to check determinism"},
     "--sim-no-snapshots": {"action": "store_true", "help": "cold-start the services in each example"},
     "--sim-fail-unreached": {"action": "store_true", "help": "fail if a required fault or event never occurs"},

@@ -9,6 +9,9 @@ local worker, because a `RemoteWorker` passes its messages on through a local pi
 Dask holds the child as the result of a task, and drops that result when the client releases it or
 disconnects. So the child ends even if pytest is killed.
 
+The child gets all of pytest's environment variables. A job may import the user's modules, and a
+variable that is missing there could silently change its result.
+
 Only background threads wait for the cluster. Whatever goes wrong there looks to the pool like a
 worker that has died, and the pool then runs the job itself.
 """
@@ -27,6 +30,7 @@ from simharness.support.code_digests import InstalledCode
 from simharness.support.dask_client import connect
 from simharness.support.errors import OperationalError
 from simharness.support.process_state import signals_blocked
+from simharness.support.run_context.machine_inputs import MachineInput
 from simharness.support.safe_repr import text_of
 from simharness.support.worker_process import NOTICE, WorkerEndedError, WorkerProcess, WorkerSetup
 
@@ -176,10 +180,18 @@ class RemoteWorker:
         except (EOFError, ConnectionError):
             raise WorkerEndedError(None) from None
 
+    def check_inputs(self, digests: Mapping[MachineInput, str]) -> bool:
+        """Return whether this machine has the same inputs as a job of the child. If not, `end` must follow."""
+        for used, digest in digests.items():
+            if used.digest() != digest:
+                self._loss_reason = _describe_difference(used.name)
+                return False
+        return True
+
     def end(self) -> None:
         """Give up a worker that has failed."""
+        self._on_loss(self._loss_reason)  # closing the pipe makes the relay overwrite the reason
         self.pipe.close()
-        self._on_loss(self._loss_reason)
 
     def ask_to_end(self) -> None:
         """Release the child, and free its thread for another one."""
@@ -199,6 +211,10 @@ class RemoteWorker:
                 self._loss_reason = f"Dask says {type(error).__name__}: {text_of(error)}"
 
 
+def _describe_difference(name: str) -> str:
+    return f"{name} differs from this machine. Give the worker the same environment and project, under the same paths"
+
+
 # The rest runs in a Dask worker.
 
 
@@ -211,10 +227,7 @@ class _Child:
 
     def __init__(self, setup: WorkerSetup, environment: Mapping[str, str], code: InstalledCode) -> None:
         if differences := code.differences_here():
-            raise OperationalError(
-                f"{differences[0]} differs from this machine. "
-                "Give the worker the same environment and project, under the same paths"
-            )
+            raise OperationalError(_describe_difference(differences[0]))
         with signals_blocked():
             self.process = WorkerProcess(setup, environment)
         finalizer = weakref.finalize(self, _stop_in_background, self.process)

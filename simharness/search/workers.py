@@ -16,7 +16,7 @@ import pickle
 import signal
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 from functools import cache
 from itertools import chain, islice
@@ -32,6 +32,7 @@ from simharness.support.process_state import signals_blocked
 from simharness.support.run_context import measured_coverage
 from simharness.support.run_context.coverage_arc import Arc
 from simharness.support.run_context.debugging import Debugging, current_debugging, debugging
+from simharness.support.run_context.machine_inputs import MachineInput, collecting_inputs
 from simharness.support.run_context.process_snapshots import current_use, drop_snapshots, using_snapshots
 from simharness.support.run_context.progress import also_at_checkpoints, on_failure
 from simharness.support.worker_process import NOTICE, WorkerEndedError, WorkerProcess, WorkerSetup, send_notice
@@ -106,6 +107,8 @@ class _Answer(NamedTuple):
     value: Any
     arcs: list[Arc]
     """The code coverage of the job's peers. It counts only if the result is used."""
+    input_digests: dict[MachineInput, str]
+    """The files and programs that the job has used. It is empty unless the job ran on the cluster."""
 
 
 class _Abandoned(KeyboardInterrupt):
@@ -124,6 +127,7 @@ class _SpeculativeJob(NamedTuple):
     measured_packages: tuple[str, ...] | None
     uses_snapshots: bool
     series: int
+    is_remote: bool = False
 
     def answer(self) -> _Answer | None:
         """Run the job. Return None on an error or a breakpoint, which the user will see in the rerun."""
@@ -133,8 +137,10 @@ class _SpeculativeJob(NamedTuple):
             debugging(setting),
             using_snapshots(is_on=self.uses_snapshots),
             measured_coverage.collected(self.measured_packages) as arcs,
+            collecting_inputs() if self.is_remote else nullcontext(()) as inputs,
         ):
-            return _Answer(self.job(KINDS), arcs)
+            value = self.job(KINDS)
+            return _Answer(value, arcs, {used: used.digest() for used in dict.fromkeys(inputs)})
         return None
 
 
@@ -407,7 +413,8 @@ class Workers:
         with signals_blocked():  # Ctrl-C must not leave a worker that `close` does not know
             process = idle[0] if idle else self._start_worker()
             self._processes[process] = started
-            process.send(pickle.dumps(speculative))
+            is_remote = isinstance(process, RemoteWorker)
+            process.send(pickle.dumps(speculative._replace(is_remote=is_remote)))
 
     def _start_worker(self) -> _Worker:
         assert self._worker_setup is not None
@@ -464,7 +471,10 @@ class Workers:
             return
         answer = pickle.loads(message)  # noqa: S301  # our worker wrote it
         started.is_done = True
-        if isinstance(answer, BaseException):
+        has_failed = isinstance(answer, BaseException)
+        if isinstance(process, RemoteWorker) and isinstance(answer, _Answer):
+            has_failed = not process.check_inputs(answer.input_digests)
+        if has_failed:
             # The job runs here instead. The worker may have been killed for lack of memory, so do not replace it.
             process.end()
             self._max_processes -= 1

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 import pytest
 
+from simharness.processes.executable.command import find_program
 from simharness.search import session_options
 from simharness.search.cluster import Cluster
 from simharness.search.failures import PropertyFailedError
@@ -21,6 +22,7 @@ from simharness.search.workers import Workers
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario_files.emit import emit
 from simharness.support.code_digests import InstalledCode
+from simharness.support.run_context.source_watch import note_sources
 from tests.services.apps import planned
 from tests.services.test_cores import Failing, from_workers  # noqa: F401  # a fixture
 from tests.services.test_runtime import checked_project, searches_in  # noqa: F401  # a fixture
@@ -166,6 +168,41 @@ def test_a_worker_with_other_code_gets_no_job(tmp_path: Path, monkeypatch: pytes
         session.workers.begin(KINDS, [])
         assert process_of_a_job(session.workers) == os.getpid()
     assert ["app.py differs from this machine" in warning for warning in warnings] == [True]
+
+
+class UsesInputs(NamedTuple):
+    folder: Path
+
+    def __call__(self, _kinds) -> int:
+        find_program("server", {"env": {"PATH": str(self.folder)}})
+        note_sources([str(self.folder / "rows.csv")])
+        return os.getpid()
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+@pytest.mark.parametrize("name", ["server", "rows.csv"])
+def test_a_result_from_another_server_or_data_file_is_discarded(name: str, tmp_path: Path) -> None:
+    (tmp_path / "server").touch(mode=0o755)
+    (tmp_path / "rows.csv").touch()
+    job = UsesInputs(tmp_path)
+    warnings: list[str] = []
+    with local_cluster(1) as dask_cluster, session_on(dask_cluster, warnings) as session:
+        workers = session.workers
+        workers.begin(KINDS, [])
+
+        def let_the_worker_answer() -> None:
+            workers.expect([job], left=10)
+            workers.serve()
+            assert workers._wait_for_answer()
+
+        let_the_worker_answer()
+        assert workers.result(job) != os.getpid()
+
+        let_the_worker_answer()
+        (tmp_path / name).write_text("another version")
+        assert workers.result(job) == os.getpid()
+    assert [f"{name} differs from this machine" in warning for warning in warnings] == [True]
 
 
 @pytest.mark.slow

@@ -17,9 +17,8 @@ import posixpath
 import stat
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from functools import lru_cache
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from simharness.processes.containment.permissions import project_directories
 from simharness.processes.executable import python_command
@@ -37,7 +36,9 @@ from simharness.processes.tracer.shared.peer_disk import VOLATILE, walk
 from simharness.processes.tracer.shared.protocol import HOME, Image, PythonStart, Sidecar, Template
 from simharness.simulator.scenario_files.env_files import variables_of
 from simharness.support import own_package
+from simharness.support.file_digests import digest_of_version, file_digest
 from simharness.support.run_context import measured_coverage
+from simharness.support.run_context.machine_inputs import RealFile, note_inputs
 
 _MAX_NAME_BYTES: Final = 255
 _MAX_PATH_BYTES: Final = 1_024
@@ -49,6 +50,17 @@ _ENVIRONMENT: Final = {
     "PYTHONUNBUFFERED": "1",
     "PYTHONDONTWRITEBYTECODE": "1",
 }
+
+
+class _InstalledProgram(NamedTuple):
+    """A program as a machine input. It has no fixed path, because each machine may find another version."""
+
+    name: str
+    search_path: str | None
+
+    def digest(self) -> str:
+        path = find_installed(self.name, self.search_path)
+        return "" if path is None else RealFile(path).digest()
 
 
 def directory_of(config: Mapping[str, Any]) -> str:
@@ -85,7 +97,9 @@ def find_program(name: str, config: Mapping[str, Any]) -> str | None:
     if "/" in name and not name.startswith("/") and (directory := directory_of(config)):
         path = with_own_directory(posixpath.normpath(f"{directory}/{name}"))
         return path if config.get("setup") or Path(path).is_file() else None  # `setup` may build it
-    return find_installed(name, variables_of(config).get("PATH"))
+    peer_path = variables_of(config).get("PATH")
+    note_inputs([_InstalledProgram(name, peer_path)])
+    return find_installed(name, peer_path)
 
 
 def arguments_of(program: str, words: Sequence[str], config: Mapping[str, Any]) -> tuple[str, ...]:
@@ -280,18 +294,3 @@ def _digest_source(source: str) -> Iterator[tuple[str, str]]:
                 yield path, digest_of_version(path, status.st_size, status.st_ctime_ns)
             else:
                 yield path, file_digest(path)
-
-
-def file_digest(path: str) -> str:
-    """Return the SHA-256 of a file. It is empty for a directory or a broken link."""
-    if not Path(path).is_file():
-        return ""
-    status = Path(path).stat()
-    return digest_of_version(path, status.st_size, status.st_ctime_ns)
-
-
-@lru_cache(maxsize=16_384)
-def digest_of_version(path: str, *_version: int) -> str:
-    """Return the SHA-256 of a regular file. `_version`, its size and ctime, only serves as part of the cache key."""
-    with Path(path).open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()

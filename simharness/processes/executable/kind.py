@@ -48,6 +48,7 @@ from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND,
 from simharness.simulator.process_formats.service_test import TEST_PEER
 from simharness.simulator.scenario_files.env_files import public_digest
 from simharness.support.errors import UnavailableError
+from simharness.support.file_digests import file_digest
 from simharness.support.project import project_packages
 from simharness.support.run_context import measured_coverage
 from simharness.support.run_context.debugging import current_debugging
@@ -191,7 +192,7 @@ class ExecutableHost(ProcessHost):
         started: dict[str, Any] = {
             "kind": PROGRAM_STARTED,
             "program": Path(start.program).name,
-            "sha256": command.file_digest(start.program),
+            "sha256": file_digest(start.program),
             "files_sha256": public_digest(start.image.digest, self._context.config),
         }
         if start.directory:

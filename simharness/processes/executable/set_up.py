@@ -21,7 +21,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.processes.executable.command import file_digest, image_of
+from simharness.processes.executable.command import image_of
 from simharness.processes.executable.set_up_cache import SetupResult, cached_step, digest_of
 from simharness.processes.executable.tracer_process import TracerProcess, tracer
 from simharness.processes.shared.process_protocol import TurnEnd, TurnStart
@@ -32,6 +32,7 @@ from simharness.simulator.process_formats.program_events import DIRECTORY_ADVICE
 from simharness.simulator.scenario_files.env_files import slow_digest, variables_of
 from simharness.support import own_package
 from simharness.support.errors import OutsideError
+from simharness.support.file_digests import file_digest
 from simharness.support.run_context.progress import announce
 from simharness.support.safe_repr import printable
 

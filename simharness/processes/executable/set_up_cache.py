@@ -33,11 +33,14 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from simharness.processes.executable.command import file_digest, image_of
+from simharness.processes.executable.command import image_of
+from simharness.processes.shared.outside import project_sources
 from simharness.processes.tracer.shared.input_recorder import changed_names, stamp_of
 from simharness.processes.tracer.shared.peer_disk import saved_image, walk
 from simharness.processes.tracer.shared.protocol import Image, Inputs
+from simharness.support.file_digests import file_digest
 from simharness.support.output_directory import ignore_in_git
+from simharness.support.run_context.machine_inputs import RealFile, note_inputs
 from simharness.support.run_context.progress import announce
 
 _CACHE: Final = Path(".simharness", "setup")
@@ -125,11 +128,17 @@ def cached_step(key: str, version: str, make: Make) -> SetupResult:
     if held is None:
         held = _find_or_make(stem, version, make)
     _held_results[stem] = held._replace(installed_ns=installed_ns)
+    note_inputs(_project_inputs(held.record))
 
     # The image's digest appears in an event, so it must depend only on the contents. The record's
     # digest covers input paths, which differ between pytest and `run`.
     image = saved_image(held.result / "disk", held.record.disk_digests.files)
     return SetupResult(image, held.record.end_ns, version=held.result.name)
+
+
+def _project_inputs(record: _Record) -> Iterator[RealFile]:
+    """Yield the project files that a step has read, such as the initial rows of a database."""
+    yield from map(RealFile, project_sources(map(os.fsdecode, record.contents), ()))
 
 
 def _is_still_valid(held: _HeldResult, version: str, installed_ns: tuple[int, ...]) -> bool:

@@ -18,6 +18,7 @@ from typing import Final, NamedTuple
 
 from simharness.support.errors import OutsideError, RefusedError
 from simharness.support.run_context.attachments import Attachments
+from simharness.support.run_context.machine_inputs import RealFile, note_inputs
 
 
 class _Version(NamedTuple):
@@ -60,7 +61,9 @@ def current_watch() -> SourceWatch | None:
 
 
 def note_sources(paths: Iterable[str]) -> None:
-    """Add files to the current watch, if there is one."""
+    """Add files to the current watch, if there is one. They are also machine inputs."""
+    paths = list(paths)
+    note_inputs(map(RealFile, paths))
     if (watch := _CURRENT.get()) is not None:
         watch.versions.update({path: _read_version(path) for path in paths if path not in watch.versions})
 
