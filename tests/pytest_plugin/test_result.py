@@ -94,7 +94,7 @@ def test_existing_tests_add_up_what_limits_their_pass() -> None:
 
 def test_a_sweep_warns_of_crashes_that_it_could_not_try(capsys: pytest.CaptureFixture[str]) -> None:
     row = {"seed": 0, "case": {}, "outcome": "Pass", "digest": "", "counters": {f"event:{PROGRAM_FILES_UNSEEN}": 1}}
-    _print_coverage(Namespace(), SweepTarget("pays"), Summary(Totals([row]), Comparison(), None, 0, 0, []))
+    _print_coverage(Namespace(), SweepTarget("pays"), Summary(Totals([row]), Comparison(), None, 0, 0))
     assert "could not try a crash" in capsys.readouterr().out
 
 
