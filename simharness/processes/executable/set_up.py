@@ -32,7 +32,7 @@ from simharness.simulator.process_formats.program_events import DIRECTORY_ADVICE
 from simharness.simulator.scenario_files.env_files import slow_digest, variables_of
 from simharness.support import own_package
 from simharness.support.errors import OutsideError
-from simharness.support.run_context.progress import announce
+from simharness.support.run_context.progress import LongStep
 from simharness.support.safe_repr import printable
 
 _START_NS: Final = -3_600 * 1_000_000_000
@@ -41,6 +41,7 @@ _LIMIT_NS: Final = -120 * 1_000_000_000
 """The virtual time by which all steps must have ended."""
 _UPTIME_NS: Final = 10 * 1_000_000_000
 _MAX_COMMAND_CHARS: Final = 100
+_MAX_OUTPUT_CHARS: Final = 100
 _BASE_PEER: Final = "setup"
 _BASE_VARIABLES: Final = re.compile(
     r"PATH|HOME|USER|TMPDIR|TZ|TZDIR|LANG|LANGUAGE|LOCPATH|PYTHON(?!PATH)\w+|LC_\w+|LD_(LIBRARY_PATH|PRELOAD)"
@@ -78,9 +79,9 @@ def image_after(peer: str, config: Mapping[str, Any], boot_for: Callable[[Sequen
 
     def run_step(index: int, boot: Boot, before: SetupResult, result: Path, changed: str) -> tuple[Inputs, int]:
         reason = f" again, because {printable(changed)} has changed" if changed else ""
-        announce(f"setting up {peer}{reason}, step {index + 1} of {len(boots)}: {_title(boot.command)}")
+        progress = LongStep(f"setting up {peer}{reason}, step {index + 1} of {len(boots)}", _title(boot.command))
         start = replace(boot, image=before.image, seed=index, now_ns=before.end_ns, boot_ns=_START_NS - _UPTIME_NS)
-        inputs, end_ns = _run_command(f"setup[{index}] of {peer}", start, result)
+        inputs, end_ns = _run_command(f"setup[{index}] of {peer}", start, result, progress)
         if env_files and index >= base_steps:
             inputs = _without_files(inputs, env_files)
         return with_own_changes(inputs, boot.template.writable), end_ns
@@ -159,12 +160,12 @@ def _simulator_digest() -> str:
     return digest_of([file_digest(str(path)) for path in sorted(Path(own_package.PROCESSES).rglob("*.py"))])
 
 
-def _run_command(name: str, boot: Boot, result: Path) -> tuple[Inputs, int]:
+def _run_command(name: str, boot: Boot, result: Path, progress: LongStep) -> tuple[Inputs, int]:
     """Run a command and save its disk to `result`. Return the real files that it accessed, and its end time."""
     process = tracer()
     owner = _DiskOwner()
     disk = process.new_disk(owner)
-    outcome = _run_to_end(process, replace(boot, disk=disk))
+    outcome = _run_to_end(process, replace(boot, disk=disk), progress)
 
     problem = outcome.problem
     inputs = None
@@ -182,7 +183,14 @@ def _run_command(name: str, boot: Boot, result: Path) -> tuple[Inputs, int]:
     return inputs, outcome.end_ns
 
 
-def _run_to_end(process: TracerProcess, boot: Boot) -> _Outcome:
+def _last_output_line(events: Sequence[Mapping[str, Any]]) -> str:
+    for event in reversed(events):
+        if lines := (program_output(event) or "").strip().splitlines():
+            return printable(lines[-1][:_MAX_OUTPUT_CHARS])
+    return ""
+
+
+def _run_to_end(process: TracerProcess, boot: Boot, progress: LongStep) -> _Outcome:
     """Act as a minimal engine: wake the command at each of its timers until it ends or time runs out."""
     empty_turn = TurnEnd(packets=[], events=[], wake_ns=None)
     now_ns = boot.now_ns
@@ -193,6 +201,7 @@ def _run_to_end(process: TracerProcess, boot: Boot) -> _Outcome:
         reply = process.ask(Turn(boot.disk, TurnStart(now_ns, now_ns), asks_before_changes=False))
         end = reply.end or empty_turn
         events += end.events
+        progress.still_running(_last_output_line(end.events))
         if not end.ended:
             now_ns = _LIMIT_NS if end.wake_ns is None else end.wake_ns
 

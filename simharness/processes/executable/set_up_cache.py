@@ -38,7 +38,7 @@ from simharness.processes.tracer.shared.input_recorder import changed_names, sta
 from simharness.processes.tracer.shared.peer_disk import saved_image, walk
 from simharness.processes.tracer.shared.protocol import Image, Inputs
 from simharness.support.output_directory import ignore_in_git
-from simharness.support.run_context.progress import announce
+from simharness.support.run_context.progress import LongStep, announce
 
 _CACHE: Final = Path(".simharness", "setup")
 _PACKAGES: Final = tuple([f"{os.path.realpath(sysconfig.get_path(name))}/" for name in ("purelib", "platlib")])
@@ -46,6 +46,7 @@ _INSTALLED: Final = tuple(
     map(os.fsencode, (*_PACKAGES, f"{sys.base_prefix}/lib/", "/usr/lib/", "/usr/share/", "/lib/"))
 )
 """Directories with thousands of inputs. A process checks them once, and again only after `_PACKAGES` has changed."""
+_LOCK_POLL_S: Final = 0.05
 _KEPT_RESULTS: Final = 8
 _KEPT_SECONDS: Final = 24 * 3_600
 """Beyond the most recently used results, only those that were used within this time are kept."""
@@ -251,17 +252,24 @@ def _lock_cache(directory: Path) -> Iterator[None]:
     ignore_in_git(directory)
     descriptor = os.open(directory, os.O_RDONLY)
     try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            announce("waiting for another process to finish setup")
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
-        except OSError:  # NFS cannot lock a directory. Both processes then do the work
-            pass
+        with suppress(OSError):  # NFS cannot lock a directory. Both processes then do the work
+            _wait_for_lock(descriptor)
         yield
     finally:
         os.close(descriptor)
         announce("")
+
+
+def _wait_for_lock(descriptor: int) -> None:
+    """Poll for an exclusive lock, because a blocking call could not show progress."""
+    progress = None
+    while True:
+        with suppress(BlockingIOError):
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return
+        progress = progress or LongStep("waiting for another process to finish setup")
+        progress.still_running()
+        time.sleep(_LOCK_POLL_S)
 
 
 def _store(stem: Path, version: str, make: Make, changed: str) -> _HeldResult:

@@ -13,6 +13,10 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Final
 
+from simharness.support.child_process import real_seconds
+
+_LONG_STEP_INTERVAL_S: Final = 10
+
 ProgressListener = Callable[[str, bool], None]
 """Takes the text of a step, and whether each run repeats that step."""
 _LISTENER: Final[ContextVar[ProgressListener | None]] = ContextVar("simharness_progress", default=None)
@@ -36,17 +40,27 @@ def announce(text: str, *, in_each_run: bool = False) -> None:
         listener(text, in_each_run)
 
 
-@contextmanager
-def stage(name: str) -> Iterator[None]:
-    """Prefix each progress message in a block with `name`, which stays visible as the steps change."""
-    outer = _LISTENER.get()
+class LongStep:
+    """Announces a step that may take minutes, and then keeps announcing how long it has taken."""
 
-    def prefixed(text: str, in_each_run: bool) -> None:  # noqa: FBT001  # a `ProgressListener`
-        if outer is not None:
-            outer(f"{name}; {text}" if text else "", in_each_run)
+    def __init__(self, title: str, detail: str = "") -> None:
+        self._title = title
+        self._detail = detail
+        self._began_s = int(real_seconds())
+        self._announced_s = self._began_s
+        self._announce(title)
 
-    with listening(prefixed):
-        yield
+    def still_running(self, latest_output: str = "") -> None:
+        """Announce the step again, if that is due. Any output replaces the detail."""
+        self._detail = latest_output or self._detail
+        now_s = int(real_seconds())
+        if now_s - self._announced_s < _LONG_STEP_INTERVAL_S:
+            return
+        self._announced_s = now_s
+        self._announce(f"{self._title}, {now_s - self._began_s} s so far")
+
+    def _announce(self, text: str) -> None:
+        announce(f"{text}: {self._detail}" if self._detail else text)
 
 
 @contextmanager

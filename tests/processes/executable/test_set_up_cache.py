@@ -1,5 +1,6 @@
 """The cache of `setup`: when it is used, what it says, and that processes share it."""
 
+import itertools
 import os
 import re
 import shutil
@@ -14,6 +15,7 @@ from simharness.processes.executable import set_up, set_up_cache
 from simharness.processes.executable.set_up_cache import Make, cached_step
 from simharness.processes.tracer.shared.input_recorder import InputRecorder
 from simharness.processes.tracer.shared.protocol import Inputs
+from simharness.support.run_context import progress
 from simharness.support.run_context.progress import listening
 from tests.processes.executable.support import needs, run, shell
 
@@ -55,6 +57,15 @@ def steps_of(config: dict[str, Any], peer: str = "a") -> tuple[str, str, list[st
     with listening(lambda *message: messages.append(message)):
         ran = run({peer: config})
     return "".join(re.findall(r"step (\d) of", str(messages))), ran.digest, ran.printed(peer)
+
+
+@needs()
+def test_a_long_step_shows_its_time_and_its_latest_output(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(progress, "real_seconds", itertools.count(step=10).__next__)
+    messages: list[str] = []
+    with listening(lambda text, _: messages.append(text)):
+        run({"a": shell("true", setup=[["sh", "-c", "echo first; echo migrating; sleep 1; sleep 1"]])})
+    assert "setting up a, step 1 of 1, 20 s so far: migrating" in messages
 
 
 @needs()
