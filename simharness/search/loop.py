@@ -175,6 +175,11 @@ class Searchable(ABC):
     start: Hashable | None = None
     """Identifies the start-up phase. Tests with equal values share its snapshot and determinism check."""
 
+    @property
+    def can_resume(self) -> bool:
+        """Whether its search works through a list, and orders that by `Options.history`."""
+        return False
+
     @abstractmethod
     def loop(self, judge: Judge, chosen: SearchSettings, budget: Budget) -> None:
         """Feed examples to `judge` until a failure ends the search or `budget` runs out."""
@@ -234,6 +239,7 @@ def run_examples(test: Searchable, options: Options) -> None:
         start=test.start,
     )
     budget = Budget(session, options, session.stats(test.name), settings)
+    session.observer.loop_began(options, session.stats(test.name))
     try:
         with budget.stopping_overruns():
             test.loop(judge, settings, budget)

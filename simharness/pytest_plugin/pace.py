@@ -1,0 +1,75 @@
+"""Estimate how long a search and its list will still take, for the progress line."""
+
+from typing import Final
+
+from simharness.search.coverage.fault_list import EntryStatus, FaultList
+from simharness.search.result import SearchResult
+from simharness.support.child_process import real_seconds
+
+_MAX_SECONDS: Final = 90
+_MAX_MINUTES: Final = 120
+"""Longer times are shown in the next larger unit."""
+
+
+class Pace:
+    """The speed of one search loop. Call `describe_time_left` after its examples.
+
+    The speed is measured from the first such call, because the first example includes the setup.
+
+    Args:
+        limit_s: The value of `--sim-seconds`.
+        stats: The result so far, which may already count the examples of known failures.
+    """
+
+    def __init__(self, limit_s: int | None, stats: SearchResult) -> None:
+        self._deadline_s = real_seconds() + limit_s if limit_s else None
+        self._examples_before = stats.counts.examples
+        self._first_s: float | None = None
+        self._first_examples = 0
+
+    def examples(self, stats: SearchResult) -> int:
+        """Return the number of examples in this loop."""
+        return stats.counts.examples - self._examples_before
+
+    def describe_time_left(self, max_examples: int | None, stats: SearchResult) -> str:
+        """Return a phrase such as `about 40 s left, 12 min for the list`, or nothing before there is an estimate."""
+        now_s = real_seconds()
+        examples = self.examples(stats)
+        if self._first_s is None:
+            self._first_s = now_s
+            self._first_examples = examples
+        if examples <= self._first_examples:
+            return ""
+        example_s = (now_s - self._first_s) / (examples - self._first_examples)
+
+        search_s = None
+        if self._deadline_s is not None:
+            search_s = self._deadline_s - now_s
+        elif max_examples is not None:
+            search_s = (max_examples - examples) * example_s
+        list_s = _examples_to_finish(stats.fault_list) * example_s
+
+        has_trials = stats.fault_list.consistency is not None
+        bound = "at least" if has_trials else "about"  # a trial can list further trials
+        if search_s is None or (has_trials and list_s < search_s):  # the search ends with its list
+            return f"{bound} {_format_duration(list_s)} left" if list_s else ""
+        text = f"about {_format_duration(search_s)} left"
+        if list_s:
+            text += f", {bound} {_format_duration(list_s)} for the list"
+        return text
+
+
+def _examples_to_finish(fault_list: FaultList) -> float:
+    if trial_list := fault_list.consistency:
+        return len(trial_list.trials) - len(trial_list.examples) - len(trial_list.rejected)
+    pending = fault_list.count(EntryStatus.PENDING)
+    done = len(fault_list.entries) - pending
+    # Some examples serve other purposes, and an example with stalls tries several entries.
+    return pending * fault_list.examples / done if done else pending
+
+
+def _format_duration(seconds: float) -> str:
+    if seconds <= _MAX_SECONDS:
+        return f"{max(1, round(seconds))} s"
+    minutes = round(seconds / 60)
+    return f"{minutes} min" if minutes <= _MAX_MINUTES else f"{round(minutes / 60)} h"
