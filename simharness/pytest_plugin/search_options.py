@@ -43,6 +43,11 @@ def read_options(config: pytest.Config) -> Options:
     seed = config.getoption("hypothesis_seed", None)
     if str(seed).lstrip("-").isdigit():
         seed = int(seed)
+    if option("--sim-resume") and seed is None:
+        raise pytest.UsageError(
+            "--sim-resume: repeats the search with the given --hypothesis-seed; add that. "
+            "A search with a random seed resumes without this option"
+        )
     shrink_seconds = option("--sim-shrink-seconds")
     if shrink_seconds is None:
         shrink_seconds = session_state.SHRINK_SECONDS
@@ -66,6 +71,7 @@ def read_options(config: pytest.Config) -> Options:
         overrides=overrides,
         seed=seed,
         random_seed=session_state.seed(config),
+        repeats_resumed=bool(option("--sim-resume")),
         hypothesis_profile=config.getoption("hypothesis_profile", None) or "",
         simulate=_simulate_arguments(config),
         artefacts=option("--sim-artefacts") or ROOT,

@@ -50,6 +50,7 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--sim-seconds": {"metavar": "N", "type": _parse_count, "help": "search each property for N seconds of wall time"},
     "--sim-examples": {"metavar": "N", "type": _parse_count, "help": "run N examples of each property"},
     "--sim-all-faults": {"action": "store_true", "help": "run a service test until every single fault has been tried"},
+    "--sim-resume": {"action": "store_true", "help": "with --hypothesis-seed: resume a list where that search did"},
     "--sim-keep-going": {"action": "store_true", "help": "continue after a failure, and report each distinct one"},
     "--sim-accept": {"action": "store_true", "help": "run all trials, and add each finding to the accepted findings"},
     "--sim-shrink-seconds": {

@@ -23,6 +23,8 @@ failure in the result and continues. `_find_failing_example` handles both.
 from collections.abc import Collection, Iterable
 from contextlib import nullcontext
 
+from msgspec.structs import replace
+
 from simharness.search import session_options
 from simharness.search.coverage.vacuity import missed_counters, why_vacuous
 from simharness.search.determinism.final_check import FinalCheck
@@ -107,6 +109,7 @@ class _Search:
         self._result.named_faults = test.faults.kinds
         self._known = None if caller is None else KnownFailures(test, caller.key, session, caller.root)
         session.observer.known = self._known
+        self._history_file = None if self._known is None else self._known.history_file
         self._final_check = FinalCheck(
             test=test, session=session, caller=caller, known_failures=self._known, checks=self._result.determinism
         )
@@ -152,6 +155,8 @@ class _Search:
     def _find_failing_example(self) -> Failure | None:
         __tracebackhide__ = True
         main_options = with_search_seed(self._session.options, self._test.settings)
+        if self._history_file:
+            main_options = replace(main_options, history=self._history_file.start_of(main_options))
         self._result.options = main_options.words()
         try:
             if self._known:
@@ -194,8 +199,12 @@ class _Search:
         self._started_searches.append(options)
         self._result.options = options.words()
         self._result.determinism.begin_search_loop()
-        with disabling_snapshots() if options.no_snapshots else nullcontext():
-            run_examples(self._test, options)
+        try:
+            with disabling_snapshots() if options.no_snapshots else nullcontext():
+                run_examples(self._test, options)
+        finally:
+            if self._history_file:
+                self._history_file.add(options, self._result.fault_list.log)
 
     def _check_goals(self) -> None:
         """Record what the examples have left untested, which makes the verdict Inconclusive."""

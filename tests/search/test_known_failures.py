@@ -78,6 +78,13 @@ def test_a_known_failure_fails_until_the_code_is_fixed(tmp_path: Path) -> None:
     assert (session(tmp_path, FIXED="1")[0], known(tmp_path)) == (0, [])
 
 
+def test_a_repeat_with_all_faults_is_also_the_main_search(tmp_path: Path) -> None:
+    """Otherwise the session after `--sim-accept` would run a whole list twice."""
+    assert session(tmp_path, "", "--sim-all-faults", "--sim-shrink-seconds=0")[0] == 1
+    code, text = session(tmp_path, FIXED="1")
+    assert (code, "1 Pass in 20 examples (" in text, known(tmp_path)) == (0, True, []), text
+
+
 def test_a_known_failure_runs_before_the_other_tests(tmp_path: Path) -> None:
     """With `-x` nothing else runs. The page is drawn again only if it is missing."""
     project(tmp_path, test_earlier="def test_passes(): pass")

@@ -52,11 +52,17 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     processes: int = 1
     """The processes that have run examples, with pytest's own."""
     consistency: ConsistencyCoverage | None = None
+    tried_earlier: int = 0
+    """The faults or trials that only earlier searches have tried."""
 
     def lines(self, option: str = "--sim-all-faults") -> list[str]:
         """Return the summary. `option` is the command-line option to suggest for trying more faults."""
-        if self.consistency is not None:
-            return self.consistency.lines(option)
+        headline, *details = self.consistency.lines(option) if self.consistency else self._fault_lines(option)
+        if self.tried_earlier:
+            details.insert(0, f"Earlier searches tried {self.tried_earlier} more, perhaps with other code.")
+        return [headline, *details]
+
+    def _fault_lines(self, option: str) -> list[str]:
         examples = counted(self.examples, "example")
         if not self.single_faults:
             return [
@@ -137,6 +143,7 @@ def fault_coverage(fault_list: FaultList) -> FaultCoverage:
         copies=fault_list.copies,
         processes=fault_list.processes,
         consistency=fault_list.consistency.coverage() if fault_list.consistency else None,
+        tried_earlier=fault_list.history.count_tried_only_earlier(fault_list.log),
     )
 
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 
 from simharness.search.coverage.fault_variant import FaultVariant
+from simharness.search.coverage.history import History, SearchLog
 from simharness.search.coverage.trial_list import TrialList
 from simharness.simulator.process_formats.interactions import Site
 
@@ -54,6 +55,10 @@ class FaultList:
     """The faults, in the order in which their points occur in the baseline."""
     consistency: TrialList | None = None
     """The trials of a consistency check, which take the place of entries."""
+    history: History = field(default_factory=History)
+    """What earlier searches had tried when this one began."""
+    log: SearchLog = field(default_factory=SearchLog)
+    """What this search adds to the history."""
     arguments: dict[str, str] = field(default_factory=dict)
     """The test's arguments in the baseline, as Python source."""
     idle: list[str] = field(default_factory=list)

@@ -64,6 +64,12 @@ def after_trial(runs: SerialRuns, trial: ConsistencyTrial, visits: Sequence[Visi
     return findings
 
 
+def check_all_requests(findings: CheckFindings, runs: SerialRuns) -> None:
+    """Record what each request does. A resumed search needs this for its verdict, since it skips some first trials."""
+    for position in runs.requests:
+        _check_request(findings, runs, position)
+
+
 def _listed(
     runs: SerialRuns, order: Order, description: str, fault: TrialFault | None = None, *, is_second_pass: bool = False
 ) -> ListedTrial:
@@ -81,20 +87,26 @@ def _any_writes(runs: SerialRuns, positions: Sequence[int]) -> bool:
 # --- one request -----------------------------------------------------------------------------------------------------
 
 
-def _add_request(findings: CheckFindings, runs: SerialRuns, position: int) -> None:
-    """Record what a request does, and list its faults and its races with the earlier requests."""
-    options = runs.options
+def _check_request(findings: CheckFindings, runs: SerialRuns, position: int) -> None:
+    """Record what a request does alone, and whether its server can overlap it with another."""
     alone = runs.alone(position)
     findings.matched += dict.fromkeys(alone.ignored)
     findings.gaps += gaps_of_request(runs, position)
     findings.busy_services += busy_services(runs, position)
-    findings.changes_state = is_success(alone.first.statuses[0]) and bool(alone.first.state)
+    changes_state = is_success(alone.first.statuses[0]) and bool(alone.first.state)
+    findings.changes_state |= changes_state
     if not has_effect(runs, position):
         findings.without_effect.append(f"{runs.names[position]}, which answered {answer_text(alone.first.answers[0])},")
 
-    if options.races and findings.changes_state:
+    if runs.options.races and changes_state:
         server = runs.service_by_peer[runs.requests[position].peer]
-        findings.overlaps[server] = _server_overlaps(runs, position)
+        findings.overlaps[server] = findings.overlaps.get(server) or _server_overlaps(runs, position)
+
+
+def _add_request(findings: CheckFindings, runs: SerialRuns, position: int) -> None:
+    """Record what a request does, and list its faults and its races with the earlier requests."""
+    options = runs.options
+    _check_request(findings, runs, position)
     if options.races and all(findings.overlaps.values()):
         for earlier in range(1, position):
             if _any_writes(runs, (earlier, position)):

@@ -62,6 +62,8 @@ class PlannedExample(msgspec.Struct, frozen=True, omit_defaults=True):
     stalls: tuple[tuple[str, int], ...] = ()
     """Lines to stall at, each with the number of visits to choose from."""
     consistency: ConsistencyTrial | None = None
+    checks_all_requests: bool = False
+    """Whether the trial also reports what each request does alone, which is normally left to that request's first trial."""
     has_random_faults: bool = False
     line_visits: int = 0
     """The highest total of line visits in an earlier example, or 0. It sets the rate of random stalls."""

@@ -11,13 +11,15 @@ breadth first: each site's first visit, then its last, then the rest. This sends
 loop to the back. Sites, and whether a request writes, are guessed from the request's text, so they
 only affect the order. A wrong guess slows the search but cannot falsify its summary.
 
+A search that resumes takes the least recently tried entries first (see `history.py`).
+
 Some bugs need other arguments, another schedule or two faults. Fixed shares of the examples
 therefore go to other purposes (see `_Share`), which do not count towards the list.
 """
 
 from abc import ABC, abstractmethod
 from collections import Counter, deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from enum import Enum, auto
 from operator import attrgetter
 from typing import Final, NamedTuple
@@ -25,6 +27,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from simharness.search.coverage.fault_list import Entry, EntryStatus, FaultList
+from simharness.search.coverage.history import History, PastEntry, entry_key, is_turn_of_top
 from simharness.services.faults.planned_example import Findings, PlannedExample, PlannedFault
 from simharness.simulator.process_formats.interactions import RequestEffect, Site
 
@@ -53,6 +56,7 @@ class Planner(ABC):
         max_lag: The maximum number of examples that can run at the same time; at least `_MIN_LAG`.
         examples_before: How many examples earlier searches have added to the same result.
             Example numbers continue from there.
+        history: What earlier sessions have tried, if the search resumes.
     """
 
     def __init__(
@@ -63,8 +67,10 @@ class Planner(ABC):
         shares_starts: bool = False,
         max_lag: int = MAX_LAG,
         examples_before: int = 0,
+        history: History | None = None,
     ) -> None:
-        self.fault_list = FaultList()
+        self.fault_list = FaultList(history=history or History())
+        self._last_turns = {entry.key: entry.last_turn for entry in self.fault_list.history.entries}
         self._seed = seed
         self._has_arguments = has_arguments
         self._shares_starts = shares_starts
@@ -180,20 +186,26 @@ _MAX_QUEUED: Final = 2_000
 
 
 class _QueuedFault(NamedTuple):
+    last_turn: int
+    """The latest earlier search that took this fault, or 0."""
     cost: int
-    """Faults with a lower cost run first."""
+    """Among faults with the same `last_turn`, the cheapest runs first."""
     depth: int
     """The visit's rank among the visits of its site. It breaks ties."""
     planned: PlannedExample
     entry: Entry
+    key: str
+    """Its name in the history."""
 
 
 class _Queue:
-    """Faults that have yet to be tried. `waiting` is always sorted by cost, then depth."""
+    """Faults that have yet to be tried. `waiting` is always sorted by last turn, cost and depth."""
 
-    def __init__(self, limit: int | None = None) -> None:
+    def __init__(self, limit: int | None = None, last_turns: Mapping[str, int] | None = None) -> None:
+        self._last_turns = last_turns or {}
         self.waiting: deque[_QueuedFault] = deque()
         self._limit = limit
+        self._taken_count = 0
         self._earlier_visits = Counter[Site]()
         """The visits in all runs added so far. A new run's visits rank behind them."""
 
@@ -214,11 +226,22 @@ class _Queue:
                 fault = PlannedFault(variant, visit, point.nth, findings.blocks[point.block])
                 planned = replace(run, faults=(*run.faults, fault))
                 entry = Entry(site, point.request, variant, visit.effect.can_write)
-                new_faults.append(_QueuedFault(cost * variant.weight, depth, planned, entry))
+                key = entry_key(site, point.nth, variant.name)
+                last_turn = self._last_turns.get(key, 0)
+                new_faults.append(_QueuedFault(last_turn, cost * variant.weight, depth, planned, entry, key))
         self._earlier_visits += total_visits
-        cheapest_first = sorted((*self.waiting, *new_faults), key=attrgetter("cost", "depth"))
-        self.waiting = deque(cheapest_first[: self._limit])
+        in_order = sorted((*self.waiting, *new_faults), key=attrgetter("last_turn", "cost", "depth"))
+        self.waiting = deque(in_order[: self._limit])
         return [queued.entry for queued in new_faults]
+
+    def take(self) -> _QueuedFault:
+        """Remove and return the next fault."""
+        queued = self.waiting[0]
+        if is_turn_of_top(self._taken_count):
+            queued = min(self.waiting, key=attrgetter("cost", "depth"))
+        self.waiting.remove(queued)
+        self._taken_count += 1
+        return queued
 
 
 def _rank_visit(nth: int, total: int) -> int:
@@ -236,12 +259,12 @@ class _ListedBaseline:
     An entry moves from `queue` to `running_entries`, and gets its status when its result arrives.
     """
 
-    def __init__(self, findings: Findings, start: str) -> None:
+    def __init__(self, findings: Findings, start: str, last_turns: Mapping[str, int]) -> None:
         self.findings = findings
         self.start = start
         self.sites = frozenset(point.visit.site for point in findings.points)
-        self.queue = _Queue()
-        self.running_entries: dict[str, Entry] = {}
+        self.queue = _Queue(last_turns=last_turns)
+        self.running_entries: dict[str, _QueuedFault] = {}
         """The entries that await a result, by the `own_seed` of their example."""
 
 
@@ -257,7 +280,7 @@ class BaselinePlanner(Planner):
         self._other_queues = {share: _Queue(_MAX_QUEUED) for share in (_Share.OTHER_LISTS, _Share.RECOVERY)}
         self._opening = _OPENING if self._has_arguments else ()
         self._turns_taken = 0
-        self._listed = _ListedBaseline(Findings(), start="")  # empty until the first result
+        self._listed = _ListedBaseline(Findings(), start="", last_turns={})  # empty until the first result
 
     def _next_example(self, baseline: PlannedExample) -> PlannedExample | None:
         if not self.fault_list.examples:
@@ -274,16 +297,16 @@ class BaselinePlanner(Planner):
             queued = self._take_fault(share, current_start=baseline.start)
             if queued is not None:
                 if share is _Share.LIST:
-                    self._listed.running_entries[baseline.own_seed] = queued.entry
+                    self._listed.running_entries[baseline.own_seed] = queued
                 return replace(queued.planned, own_seed=baseline.own_seed)
         # Random faults also take the turn of an empty queue.
         return replace(baseline, has_random_faults=True)
 
     def _take_fault(self, share: _Share, current_start: str) -> _QueuedFault | None:
-        """Remove and return the cheapest usable fault of a share, or None if there is none."""
+        """Remove and return the next usable fault of a share, or None if there is none."""
         queue = self._listed.queue if share is _Share.LIST else self._other_queues[share]
         while queue.waiting:
-            queued = queue.waiting.popleft()
+            queued = queue.take()
             # A worker keeps the snapshots of only two starts, so drop faults that need a third.
             if queued.planned.start in (self._listed.start, current_start):
                 return queued
@@ -299,10 +322,11 @@ class BaselinePlanner(Planner):
 
     def _enter(self, planned: PlannedExample, findings: Findings, example: int) -> None:
         fault_list = self.fault_list
-        entry = self._listed.running_entries.pop(planned.own_seed, None)
-        if entry:
+        queued = self._listed.running_entries.pop(planned.own_seed, None)
+        if queued:
             # `mark_tried` overrides this below if the fault had an effect.
-            entry.status = EntryStatus.REJECTED if findings.is_rejected else EntryStatus.NO_EFFECT
+            queued.entry.status = EntryStatus.REJECTED if findings.is_rejected else EntryStatus.NO_EFFECT
+            fault_list.log.turns[queued.key] = findings.has_effect and not findings.is_rejected
         if findings.is_rejected:
             return
 
@@ -316,8 +340,8 @@ class BaselinePlanner(Planner):
             elif findings.has_returned:
                 self._other_queues[_Share.OTHER_LISTS].add(planned, findings, self._listed.sites)
         elif planned.faults and findings.has_effect:
-            if entry:
-                entry.mark_tried(example)
+            if queued:
+                queued.entry.mark_tried(example)
             else:
                 fault_list.tried_elsewhere += 1
             if findings.has_returned:
@@ -332,11 +356,12 @@ class BaselinePlanner(Planner):
         return _rate_baseline(baseline) > _rate_baseline(current)
 
     def _replace_list(self, planned: PlannedExample, baseline: Findings) -> None:
-        self._listed = _ListedBaseline(baseline, planned.start)
+        self._listed = _ListedBaseline(baseline, planned.start, self._last_turns)
 
         fault_list = self.fault_list
         fault_list.tried_elsewhere += fault_list.count(EntryStatus.TRIED)
         fault_list.entries = self._listed.queue.add(planned, baseline)
+        fault_list.log.listed = {queued.key: PastEntry(queued.key) for queued in self._listed.queue.waiting}
         fault_list.arguments = baseline.arguments
         fault_list.idle = baseline.idle
         fault_list.unlisted_files = baseline.unlisted_files

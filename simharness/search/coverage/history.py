@@ -1,0 +1,109 @@
+"""What earlier searches of a test have tried, so that the next search can *resume* its list.
+
+An *entry* is a single fault or a trial of a consistency check. A resumed search takes the least
+recently tried entries first. The history only orders the search: the code may have changed since,
+so an entry counts as tried only if this search has tried it.
+
+Trials are listed lazily, each by an earlier trial, which is its *parent*. To reach a trial, a search
+must therefore run its ancestors again.
+
+A planner reads a `History` and fills in a `SearchLog`. `history_file.py` keeps the result between sessions.
+"""
+
+import hashlib
+from dataclasses import dataclass, field
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+_MAX_ENTRIES: Final = 5_000
+"""Keys change with the code and the arguments, so the history would otherwise grow without end."""
+_TURNS_PER_TOP_TURN: Final = 5
+
+
+def entry_key(*parts: object) -> str:
+    """Return a short name for an entry, which matches the like entry of another baseline."""
+    return hashlib.sha256(msgspec.json.encode(parts)).hexdigest()[:10]
+
+
+def is_turn_of_top(entries_taken: int) -> bool:
+    """Tell whether the next entry ignores the history. An edit most likely adds a bug that the top of the list finds."""
+    return (entries_taken + 1) % _TURNS_PER_TOP_TURN == 0
+
+
+class PastEntry(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+    """What the history knows about one entry."""
+
+    key: str
+    last_turn: int = 0
+    """The number of the latest search in which the entry had its turn, or 0."""
+    was_tried: bool = False
+    """A turn can also end without a verdict, or without an effect."""
+    parent: str = ""
+    is_second_pass: bool = False
+    round: int = 0
+    """With `is_second_pass`, the rank of a trial in its list."""
+
+
+@dataclass
+class SearchLog:
+    """What one search has listed and tried."""
+
+    listed: dict[str, PastEntry] = field(default_factory=dict)
+    """The entries of its list, by key, without their turns."""
+    turns: dict[str, bool] = field(default_factory=dict)
+    """For each entry that had its turn: whether it was tried."""
+
+
+class History(msgspec.Struct, frozen=True):
+    """The entries of earlier searches. It is empty, and so false, before the first search."""
+
+    entries: tuple[PastEntry, ...] = ()
+
+    def __bool__(self) -> bool:
+        """Tell whether there is anything to resume."""
+        return bool(self.entries)
+
+    @property
+    def searches(self) -> int:
+        """The number of the latest search."""
+        return max((entry.last_turn for entry in self.entries), default=0)
+
+    def by_key(self) -> dict[str, PastEntry]:
+        """Return the entries by their keys."""
+        return {entry.key: entry for entry in self.entries}
+
+    def after(self, log: SearchLog) -> "History":
+        """Return the history with one more search."""
+        entries = self._merged_with(log)
+        search = self.searches + 1
+        for key, is_tried in log.turns.items():
+            entry = entries.get(key, PastEntry(key))
+            entries[key] = replace(entry, last_turn=search, was_tried=is_tried or entry.was_tried)
+        # A search finds an entry without a parent by itself, so only its turn is worth keeping.
+        useful = [entry for entry in entries.values() if entry.last_turn or entry.parent]
+        last_turns = {key: entry.last_turn for key, entry in entries.items()}
+        latest_first = sorted(useful, key=lambda entry: -max(entry.last_turn, last_turns.get(entry.parent, 0)))
+        return History(tuple(latest_first[:_MAX_ENTRIES]))
+
+    def count_tried_only_earlier(self, log: SearchLog) -> int:
+        """Count the entries of a search's list, and their descendants, that only earlier searches have tried."""
+        entries = self._merged_with(log)
+        children: dict[str, list[str]] = {}
+        for entry in entries.values():
+            if entry.key not in log.listed:
+                children.setdefault(entry.parent, []).append(entry.key)
+        keys = list(log.listed)
+        for key in keys:  # the list grows meanwhile
+            keys += children.pop(key, [])
+        return sum(entries[key].was_tried for key in keys if key not in log.turns)
+
+    def _merged_with(self, log: SearchLog) -> dict[str, PastEntry]:
+        """Return the entries with those that a search has listed. Drop those that their parent no longer lists."""
+        past = self.by_key()
+        entries = {key: entry for key, entry in past.items() if not log.turns.get(entry.parent)}
+        for key, listed in log.listed.items():
+            known = past.get(key, listed)
+            entries[key] = replace(listed, last_turn=known.last_turn, was_tried=known.was_tried)
+        return entries

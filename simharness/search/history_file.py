@@ -1,0 +1,89 @@
+"""Keep the `History` of a service test between sessions, in a file under `history/` in the output directory.
+
+Only a search with a random seed resumes, and only such a session adds to the history. The order of
+its examples then depends on its seed and on the history at its start. So the file also keeps the
+starts of the latest searches, by seed, and `--sim-resume` repeats a search from there.
+"""
+
+import os
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from simharness.search.coverage.history import History, SearchLog
+from simharness.search.options import Options
+from simharness.simulator.bundle.files import write_file
+from simharness.support.errors import InputError, RefusedError
+from simharness.support.output_directory import ignore_in_git
+
+_KEPT_STARTS: Final = 20
+"""A known failure has a copy of its own, so it can be repeated for longer."""
+
+
+class _Content(msgspec.Struct, forbid_unknown_fields=True):
+    latest: History
+    starts: dict[str, History]
+    """The history with which each search began, by its seed, oldest first."""
+
+
+class HistoryFile:
+    """The history of one test. Call `start_of` before its searches, and `add` after each.
+
+    Each test has its own file, which is replaced atomically. If two sessions run the same test at
+    once, the worst outcome is that some entries are tried again early.
+
+    Args:
+        path: The file, which need not exist.
+        options: The options of the session.
+        notes: Receives warnings for the summary.
+    """
+
+    def __init__(self, path: Path, options: Options, notes: list[str]) -> None:
+        self._path = path
+        self._display_path = os.path.relpath(path, options.directory)
+        self._notes = notes
+        self._is_resuming = False
+
+    def start_of(self, options: Options) -> History:
+        """Return the history for the main search, whose seed is already in `options`."""
+        self._is_resuming = options.seed == options.random_seed
+        if self._is_resuming:
+            content = self._read()
+            # A search that starts again in the same session, as with executables, must keep its order.
+            return content.starts.get(str(options.seed), content.latest)
+        if not options.repeats_resumed:
+            return History()
+        start = self._read().starts.get(str(options.seed))
+        if start is None:
+            self._note(f"--sim-resume did not repeat a search: {self._display_path} has none with this seed")
+            return History()
+        return start
+
+    def add(self, options: Options, log: SearchLog) -> None:
+        """Save what a search has tried, even if it has failed or was interrupted."""
+        if not self._is_resuming:
+            return
+        content = self._read()
+        seed = str(options.seed)
+        content.starts.pop(seed, None)  # a repeat becomes the newest
+        content.starts[seed] = options.history
+        kept_starts = dict(list(content.starts.items())[-_KEPT_STARTS:])
+        try:
+            write_file(self._path, msgspec.json.encode(_Content(content.latest.after(log), kept_starts)))
+        except (OSError, InputError, RefusedError):
+            self._note(f"the next search cannot resume: {self._display_path} cannot be written")
+        ignore_in_git(self._path)
+
+    def _read(self) -> _Content:
+        try:
+            return msgspec.json.decode(self._path.read_bytes(), type=_Content)
+        except (FileNotFoundError, NotADirectoryError):
+            pass
+        except (OSError, ValueError, RecursionError, msgspec.MsgspecError):
+            self._note(f"the history {self._display_path} cannot be read, so the search began at the top of its list")
+        return _Content(History(), {})
+
+    def _note(self, note: str) -> None:
+        if note not in self._notes:
+            self._notes.append(note)
