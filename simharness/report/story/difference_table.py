@@ -135,7 +135,7 @@ def _narrowed(widths: Sequence[int], names: Sequence[str]) -> list[int]:
 def _cut_values(values: Sequence[str], widths: Sequence[int]) -> list[str]:
     """Cut the values of one row. If different ones would then look equal, show them from their first difference."""
     narrowest = min(widths)
-    looks = Counter(cut(value, narrowest) for value in set(values))
+    looks = Counter(cut(value, narrowest) for value in dict.fromkeys(values))
     alike = [value for value in values if looks[cut(value, narrowest)] > 1]
     start = _common_length(alike)
     cells = []

@@ -68,13 +68,13 @@ class AcceptedFindings:
     """The tests that have entries, but are not in the module."""
 
     @classmethod
-    def read(cls, module_file: Path, test: str, names_in_module: Collection[str]) -> "AcceptedFindings":
+    def read(cls, module_file: str, test: str, names_in_module: Collection[str]) -> "AcceptedFindings":
         """Read the file beside a test module. Without a file, nothing is accepted.
 
         Raises:
             InputError: If the file is malformed or cannot be read.
         """
-        path = module_file.with_suffix(SUFFIX)
+        path = Path(module_file).with_suffix(SUFFIX)
         entries = _parse(path, _read_text(path))
         tests = dict.fromkeys(entry.test for entry in entries)
         return cls(

@@ -20,7 +20,7 @@ ENTRY = '[[accepted]]\ntest = "test_a"\nrequests = "POST /view twice"\n'
 
 
 def read(folder: Path, test: str = "test_a") -> AcceptedFindings:
-    return AcceptedFindings.read(folder / "test_shop.py", test, ["test_a", "test_b"])
+    return AcceptedFindings.read(f"{folder}/test_shop.py", test, ["test_a", "test_b"])
 
 
 def test_appending_keeps_what_people_have_written(tmp_path: Path) -> None:
