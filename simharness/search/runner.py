@@ -203,8 +203,9 @@ class _Search:
             with disabling_snapshots() if options.no_snapshots else nullcontext():
                 run_examples(self._test, options)
         finally:
-            if self._history_file:
-                self._history_file.add(options, self._result.fault_list.log)
+            fault_list = self._result.fault_list
+            if self._history_file and fault_list.examples:  # the first example does not depend on the history
+                self._history_file.add(options, fault_list.log)
 
     def _check_goals(self) -> None:
         """Record what the examples have left untested, which makes the verdict Inconclusive."""
