@@ -6,16 +6,19 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from simharness.pytest_plugin.summary import totals
 from simharness.search.coverage.fault_coverage import fault_coverage
 from simharness.search.coverage.fault_list import EntryStatus, FaultList
 from simharness.search.coverage.history import History, PastEntry, SearchLog
 from simharness.search.coverage.trial_list import CheckFindings, ListedTrial
 from simharness.search.history_file import HistoryFile
 from simharness.search.options import Options
+from simharness.search.result import SearchResult
 from simharness.services.consistency.planner import ServicePlanner
 from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
 from tests.services.test_planner import findings_of, request
+from tests.stateful.running import record
 
 Run = Callable[[PlannedExample], Findings]
 
@@ -144,6 +147,29 @@ def test_only_a_resumed_search_checks_all_requests_at_once() -> None:
     (_, first), (_, second) = searches(check_of(3), examples=6, count=2)
     assert not any(planned.checks_all_requests for planned in first)
     assert [planned.checks_all_requests for planned in second] == [False, True, False, False, False, False]
+
+
+def test_another_trial_checks_all_requests_after_a_rejection() -> None:
+    rejected: list[PlannedExample] = []
+
+    def rejects_first_trial(planned: PlannedExample) -> Findings:
+        if planned.consistency and not rejected:
+            rejected.append(planned)
+            return Findings(is_rejected=True)
+        return check_of(3)(planned)
+
+    first, _ = search(check_of(3), 1000, History())
+    _, finished = search(rejects_first_trial, 6, History().after(first.log))
+    assert sum(planned.checks_all_requests for planned in finished) == 2
+
+
+@pytest.mark.parametrize(("seed", "expected"), [(7, True), (0, False)])
+def test_the_summary_resumes_only_a_seed_that_has_resumed(seed: int, expected: bool) -> None:
+    """The first search has the session's random seed, or else the seed of a known failure."""
+    resumed = replace(record(SearchResult()), options=["--hypothesis-seed=7", "--sim-resume"])
+    other = replace(resumed, options=[f"--hypothesis-seed={seed}"])
+    _, command_line = totals([resumed, other], Options(seed=seed, random_seed=7))
+    assert ("--sim-resume" in command_line) is expected
 
 
 def test_ancestors_in_a_cycle_do_no_harm() -> None:

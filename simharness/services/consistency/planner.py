@@ -66,6 +66,8 @@ class ServicePlanner(BaselinePlanner):
         self._running_trials: dict[str, _QueuedTrial] = {}
         """By `own_seed`."""
         self._trials_taken = 0
+        self._must_check_requests = bool(self.fault_list.history)
+        """A resumed search may skip the first trials of some requests, so another trial must do their checks."""
         self._targets = _targets_by_ancestor(self.fault_list.history)
         self._latest_search = self.fault_list.history.searches
         self._has_advanced = False
@@ -74,8 +76,7 @@ class ServicePlanner(BaselinePlanner):
         """The key of the target that loses its turn if the search ends now."""
 
     def _next_example(self, baseline: PlannedExample) -> PlannedExample | None:
-        trial_list = self.fault_list.consistency
-        if trial_list is None:
+        if self.fault_list.consistency is None:
             return super()._next_example(baseline)
         if not self._waiting:
             return baseline if self._has_arguments and not self._running else None
@@ -86,8 +87,8 @@ class ServicePlanner(BaselinePlanner):
             queued = min(self._waiting, key=attrgetter("order"))
             if self._should_wait(queued):
                 return None
-        # This search may skip the first trials of some requests, but not their checks.
-        checks_all_requests = bool(self.fault_list.history) and not trial_list.examples and not self._running_trials
+        checks_all_requests = self._must_check_requests
+        self._must_check_requests = False
         self._waiting.remove(queued)
         self._trials_taken += 1
         self._running_trials[baseline.own_seed] = queued
@@ -114,6 +115,8 @@ class ServicePlanner(BaselinePlanner):
             self._log_turn(finished, is_tried=not findings.is_rejected)
             if findings.is_rejected:
                 trial_list.rejected.add(finished.number)
+                if planned.checks_all_requests:  # its findings are lost
+                    self._must_check_requests = True
             else:
                 trial_list.examples[finished.number] = example
         if findings.consistency is not None:
