@@ -25,7 +25,7 @@ Run = Callable[[PlannedExample], Findings]
 
 def search(run: Run, examples: int, history: History) -> tuple[FaultList, list[PlannedExample]]:
     planner = ServicePlanner(0, history=history)
-    finished = []
+    finished: list[PlannedExample] = []
     while len(finished) < examples and (planned := next(planner.examples())):
         planner.tell(run(planned))
         finished.append(planned)
