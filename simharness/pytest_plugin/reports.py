@@ -131,7 +131,10 @@ def _format_findings(reports: Sequence[Report], session: Session, *, is_full: bo
 def _summarise_finding(finding: Finding) -> str:
     """Return one line. The place to fix stays, even if the title is long."""
     lines = list(finding.lines_to_fix)
-    place = f" at {Path(lines[0].file).name}:{lines[0].line}" if lines else ""
+    if lines:
+        place = f" at {Path(lines[0].file).name}:{lines[0].line}"
+    else:  # several findings may have the same title
+        place = f": {cut(finding.first.differences[0].requests, COLUMNS // 2)}"
     if len(lines) > 1:
         place += f" and {len(lines) - 1} more"
     ending = f"{place} ({counted(finding.trials, 'trial')})"

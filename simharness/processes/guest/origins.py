@@ -28,6 +28,7 @@ _MAX_LINES: Final = 8
 _LIBRARIES: Final = (
     *SQL_LIBRARIES,
     *("sqlmodel", "databases", "pony", "playhouse", "psycopg_pool", "asyncmy", "mysql", "pymongo", "motor"),
+    *("sqlalchemy_continuum", "sqlalchemy_utils", "simple_history", "reversion"),
     *("django", "rest_framework", "ninja", "asgiref", "channels", "django_redis", "whitenoise", "corsheaders"),
     *("flask", "flask_sqlalchemy", "flask_restful", "flask_login", "flask_session", "werkzeug", "wtforms", "jinja2"),
     *("fastapi", "starlette", "litestar", "quart", "sanic", "falcon", "bottle", "pyramid", "webob", "tornado"),

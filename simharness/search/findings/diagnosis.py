@@ -58,7 +58,8 @@ def _unnamed_cause(log: TrialLog) -> Cause:
         subject = log.found.answers.subject.capitalize()
     elif log.errors:
         error_class, _, _ = log.errors[0].text.partition(":")
-        subject = f"Unhandled {error_class}"
+        _, _, class_name = error_class.rpartition(".")
+        subject = f"Unhandled {class_name}"
     else:
         subject = f"Failure of {' and '.join(dict.fromkeys(log.request_names)) or 'a request'}"
     title = f"{subject} {'in a race' if log.trial.is_race else 'after a fault'}"

@@ -74,8 +74,12 @@ def _is_race(failure: Failure) -> bool:
 def _group_key(failure: Failure) -> Hashable:
     """Group by anomaly, table and request. Without a name, only trials with the same symptoms are grouped."""
     assert failure.cause is not None
-    if failure.cause.anomaly is not None and failure.cause.table:
-        return failure.cause.anomaly, failure.cause.table, failure.cause.request
+    cause = failure.cause
+    if cause.anomaly is Anomaly.STALE_READ:
+        # Many reads of one table go stale harmlessly, and would hide the one read that matters.
+        return cause.anomaly, cause.table, cause.line_to_fix
+    if cause.anomaly is not None and cause.table:
+        return cause.anomaly, cause.table, cause.request
     has_wrong_rows = failure.inconsistency is not None and bool(failure.inconsistency.serial)
     if has_wrong_rows or failure.inconsistency is None:
         return _is_race(failure), frozenset(difference.subject for difference in failure.differences)
