@@ -1,7 +1,9 @@
 """Read from the events of a trial how it has failed, and which accepted differences it has shown."""
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from itertools import pairwise
+from typing import Any, Final
 
 from simharness.search.shrink.signature import program_failure_label
 from simharness.simulator.engine.records import EventRecord, Record
@@ -15,10 +17,27 @@ from simharness.simulator.process_formats.consistency import (
 from simharness.simulator.process_formats.program_events import NO_RETURN, PROGRAM_FAILED
 from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, TEST_PEER
 
+_FRAME: Final = re.compile(r'File "([^"\n]*/)?[^"/\n]*", line \d+, in .*\n[ |]+(?!File ")([^ |].*)')
+"""Captures the folder and the source line of a frame in a traceback."""
+
 
 def can_be_accepted(error: Mapping[str, Any]) -> bool:
     """Tell whether a `ProgramFailed` event is a result of the application, rather than a run that could not be checked."""
     return not error.get("is_not_simulated") and error.get("signature") != NO_RETURN
+
+
+def error_subject(error: Mapping[str, Any]) -> str:
+    """Name the error of a `ProgramFailed` event by its class, its source line and the line that has called it.
+
+    The caller tells apart the users of a helper such as `query`. A caller in another folder is
+    probably a framework, whose lines change with each version, so it is left out.
+    """
+    label = program_failure_label(error)
+    frames = _FRAME.findall(str(error.get("traceback")))
+    for (caller_folder, caller_source), (folder, source) in reversed(list(pairwise(frames))):
+        if label.endswith(f": {source}"):
+            return f"{label}, called by {caller_source}" if caller_folder == folder else label
+    return label
 
 
 def new_differences(trial: ConsistencyTrial, records: Sequence[Record]) -> tuple[Difference, ...]:
@@ -33,7 +52,7 @@ def new_differences(trial: ConsistencyTrial, records: Sequence[Record]) -> tuple
         elif peer == TEST_PEER and not has_compared_state:
             continue  # such an error has prevented the comparison, so it cannot be accepted
         elif event["kind"] == PROGRAM_FAILED and can_be_accepted(event):
-            found.append(Difference(trial.title, program_failure_label(event), is_error=True))
+            found.append(Difference(trial.title, error_subject(event), is_error=True))
     return tuple(dict.fromkeys(found))
 
 

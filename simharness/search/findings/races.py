@@ -252,6 +252,8 @@ def check_then_insert(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | N
         if other.verb != "INSERT" or check.table != other.table or not _is_check(check):
             continue
         for insert in _later_calls(log, one):
+            if sql_text.UPSERTS.search(insert.text):
+                continue  # it handles the conflict, so a missing row is not the cause
             if insert.verb == "INSERT" and insert.table == check.table and _explains_failure(log, insert, check):
                 table = insert.table
                 columns = [*check.equalities]
@@ -339,11 +341,12 @@ def _read_skew(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
             continue
         writes = [call for call in log.calls if call.has_effect and call.sender == one.write.sender]
         for read in _later_calls(log, one):
-            seen = [write for write in writes if (write.committed_ns or 0) <= read.at_ns]
+            committed = [write for write in writes if (write.committed_ns or 0) <= read.at_ns]
+            seen = [write for write in committed if _can_change_result(write, read)]
             is_repeat = read.text == one.read.text
-            if read.is_read and not is_repeat and any(_can_change_result(write, read) for write in seen):
+            if read.is_read and not is_repeat and seen:
                 fix = "read everything in one statement, or in one REPEATABLE READ transaction."
-                return _stale_read_cause(log, one, read, f"reads the new {read.table}", fix)
+                return _stale_read_cause(log, one, read, f"reads the new {seen[0].table}", fix)
     return None
 
 

@@ -23,6 +23,7 @@ ROLLS_BACK: Final = re.compile(r"(?i)\s*ROLLBACK\b(?! TO)")
 SETS_SAVEPOINT: Final = re.compile(r"""(?i)\s*SAVEPOINT ["`]?(\w+)""")
 ROLLS_BACK_TO: Final = re.compile(r"""(?i)\s*ROLLBACK TO (?:SAVEPOINT )?["`]?(\w+)""")
 LOCKS_ROWS: Final = re.compile(r"(?i)\bFOR (?:NO KEY )?UPDATE\b|\bFOR SHARE\b|\bLOCK IN SHARE MODE\b")
+UPSERTS: Final = re.compile(r"(?i)\bDO UPDATE\b|\bON DUPLICATE KEY UPDATE\b|^\s*INSERT OR REPLACE\b")
 AGGREGATES: Final = re.compile(r"(?i)\b(?:count|max|min|sum|exists) ?\(")
 
 _SET_LIST: Final = re.compile(r"(?i)UPDATE \S+ SET (.+?)(?: WHERE | RETURNING |$)")
@@ -117,7 +118,7 @@ def short_sql(text: str, columns: Sequence[str]) -> str:
 
 def _plain(text: str, *, keeps_prefixes: bool = False) -> str:
     """Remove the quotes around names, the table before each column, and extra whitespace."""
-    noise = '["`]' if keeps_prefixes else f'{_TABLE_PREFIX}|["`]'
+    noise = '["`]' if keeps_prefixes else rf'(?!(?i:excluded)\.)(?<!\w){_TABLE_PREFIX}|["`]'
     without_noise = re.sub(f"({_STRING})|{noise}", lambda found: found[1] or "", text)
     return " ".join(without_noise.split())
 

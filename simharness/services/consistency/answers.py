@@ -1,10 +1,11 @@
 """Compare the HTTP answers of a race with those of the serial orders.
 
 The answers need not be equal: correct code may tell the loser of a race to try again, with a status
-such as 409, 429 or 503. Only two things are wrong, whatever the tables contain:
+such as 409, 429 or 503. Only three things are wrong, whatever the tables contain:
 
 - The race has more successes than either serial order, as when a one-time link works twice.
 - A request gets a server error, or no answer, that it gets in neither serial order.
+- A request that only reads is refused for good, as with 404, which it is in neither serial order.
 
 The body of a request that only reads is compared as a table of the state; see `response_table`.
 """
@@ -18,7 +19,7 @@ from urllib.parse import unquote
 
 from simharness.processes.protocols import http
 from simharness.processes.shared.table_changes import TableRow
-from simharness.services.shared.consistency_script import HttpAnswer, HttpRequest, is_failure, is_success
+from simharness.services.shared.consistency_script import TRY_LATER, HttpAnswer, HttpRequest, is_failure, is_success
 from simharness.simulator.process_formats.consistency import NO_ANSWER, AnswerDifference
 
 _MAX_BODY_BYTES: Final = 200_000
@@ -64,6 +65,8 @@ class SerialAnswers(NamedTuple):
     second_leads: Answers
     settled: Sequence[Answers] = ()
     """The same if the second request waits for the background work of the first."""
+    readers: Sequence[int] = ()
+    """The indices of the requests whose only result is their response."""
     is_repeated_delete: bool = False
     """Whether the pair is one DELETE, sent twice. That method is idempotent, so both may succeed (RFC 9110 section 9.2.2)."""
     is_follower_refused: bool = False
@@ -75,6 +78,7 @@ class SerialAnswers(NamedTuple):
         Up to `explained_failures` failed answers are left out.
         """
         subjects = self._new_server_errors(actual)[explained_failures:]
+        subjects += self._new_refusals_of_readers(actual)
         if self._has_too_many_successes(actual):
             subjects.append("too many successes")
         rows = (actual, self.first_leads, self.second_leads)
@@ -99,6 +103,16 @@ class SerialAnswers(NamedTuple):
                 statuses.append(answer.status)
         statuses.sort(key=lambda status: status == NO_ANSWER)
         return ["no answer" if status == NO_ANSWER else f"status {status}" for status in statuses]
+
+    def _new_refusals_of_readers(self, actual: Answers) -> list[str]:
+        """Return a subject for each reader that gets a status such as 404, which claims a state that never exists."""
+        subjects = []
+        for index in self.readers:
+            status = actual[index].status
+            is_final_refusal = not (is_success(status) or is_failure(status) or status in TRY_LATER)
+            if is_final_refusal and all(answers[index].status != status for answers in self._orders):
+                subjects.append(f"status {status}")
+        return subjects
 
     def _has_too_many_successes(self, actual: Answers) -> bool:
         if self.is_repeated_delete:

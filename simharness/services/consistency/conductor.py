@@ -8,8 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from simharness.processes.shared.table_changes import State
-from simharness.search.findings.exact_differences import can_be_accepted
-from simharness.search.shrink.signature import program_failure_label
+from simharness.search.findings.exact_differences import can_be_accepted, error_subject
 from simharness.services.consistency.observation import Observation, StateRead, UnhandledError, visits_in
 from simharness.services.consistency.oracle import Oracle
 from simharness.services.consistency.request_recorder import RequestRecorder
@@ -172,14 +171,12 @@ class TrialConductor:
             return {**event, INCONSISTENCY: msgspec.to_builtins(self._inconsistency)}
         # An error of the test peer ends the run, so accepting an earlier one would skip the comparison.
         if self._has_compared_state and self._is_accepted(event):  # as when a service never recovers
-            return self.review(peer, {"kind": TEST_RETURNED, ACCEPTED_ERROR: program_failure_label(event)})
+            return self.review(peer, {"kind": TEST_RETURNED, ACCEPTED_ERROR: error_subject(event)})
         return event
 
     def _is_accepted(self, error: Mapping[str, Any]) -> bool:
         return (
-            self.oracle is not None
-            and can_be_accepted(error)
-            and program_failure_label(error) in self.oracle.accepted_errors
+            self.oracle is not None and can_be_accepted(error) and error_subject(error) in self.oracle.accepted_errors
         )
 
     def _review_service_error(self, event: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -189,7 +186,7 @@ class TrialConductor:
             return {**event, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.ALSO_SERIAL.value}
         if self._is_accepted(event):
             self._accepted_error_count += 1
-            label = program_failure_label(event)
+            label = error_subject(event)
             return {**event, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.ACCEPTED.value, ACCEPTED_ERROR: label}
         return event
 

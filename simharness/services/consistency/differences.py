@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final, Self
 
 from simharness.processes.shared.table_changes import State, TableChanges, TableRow
-from simharness.services.consistency.masks import Mask, PathStep, ValuePath, unix_seconds
+from simharness.services.consistency.masks import Mask, Noise, PathStep, RowSample, ValuePath, unix_seconds
 from simharness.services.consistency.states import UNCHANGED, RowChange, canonical_text, row_changes
 from simharness.simulator.process_formats.consistency import RowDifference
 
@@ -41,7 +41,11 @@ class _Masker:
     all times are in one group.
     """
 
-    def __init__(self, masks: Collection[Mask]) -> None:
+    def __init__(self, noise: Collection[Noise]) -> None:
+        masks = [mask for mask in noise if isinstance(mask, Mask)]
+        samples = [sample for sample in noise if isinstance(sample, RowSample)]
+        noisy_rows = {(sample.path, sample.key) for sample in samples if not sample.is_stable}
+        self._stable_rows = {(sample.path, sample.key) for sample in samples} - noisy_rows
         self._paths = {mask.path for mask in masks}
         self._time_paths = self._paths - {mask.path for mask in masks if not mask.is_time}
         self._seen_times: defaultdict[ValuePath, set[int]] = defaultdict(set)
@@ -62,7 +66,12 @@ class _Masker:
 
     def compared_row(self, table: str, row: RowChange) -> TableRow:
         """Return a row in which the written values are masked."""
-        return row.new | {column: self._compared((table, column), value) for column, value in row.written.items()}
+        compared = dict(row.new)
+        for column, value in row.written.items():
+            is_stable = bool(row.old) and ((table, column), row.key) in self._stable_rows
+            if not is_stable:
+                compared[column] = self._compared((table, column), value)
+        return compared
 
     def _compared(self, path: ValuePath, value: object) -> object:
         if value is not None and path in self._paths:
@@ -85,7 +94,7 @@ class _Masker:
         return _Masked(value, self._groups.get((path, time), 0))
 
 
-def unstable_tables(first: State, second: State, masks: Collection[Mask]) -> list[str]:
+def unstable_tables(first: State, second: State, masks: Collection[Noise]) -> list[str]:
     """Return the tables in which two fault-free runs differ beyond the masks. Their earlier rows may have other ids."""
     masker = _Masker(masks)
 
@@ -98,7 +107,7 @@ def unstable_tables(first: State, second: State, masks: Collection[Mask]) -> lis
 
 
 def differences(
-    actual: State, expected: State, masks: Collection[Mask], tolerance_seconds: int = 0
+    actual: State, expected: State, masks: Collection[Noise], tolerance_seconds: int = 0
 ) -> list[RowDifference]:
     """Return the rows in which two states differ. Both must have begun with the same contents.
 
@@ -118,7 +127,37 @@ def differences(
             [masker.compared_row(table, row) for row in actual_rows],
             [masker.compared_row(table, row) for row in expected_rows],
         )
-    return found
+    return found or list(_wrong_references(actual, expected))
+
+
+def _wrong_references(actual: State, expected: State) -> Iterator[RowDifference]:
+    """Compare how many rows refer to each new row. Masks make all new ids alike, even if two items share one order.
+
+    A column counts as a reference if all its values in the serial run are ids of new rows in another table.
+    """
+    new_ids = {table: _new_ids(changes) for table, changes in expected.items()}
+    for table, changes in sorted(expected.items()):
+        for column in dict.fromkeys(name for row in changes.added for name in row if [name] != changes.key):
+            expected_values = _count_values(changes, column)
+            parents = [other for other, ids in new_ids.items() if other != table and ids.issuperset(expected_values)]
+            actual_counts = sorted(_count_values(actual.get(table, UNCHANGED), column).values())
+            expected_counts = sorted(expected_values.values())
+            if parents and expected_counts and actual_counts != expected_counts:
+                name = f"{column} (rows for each id)"
+                yield RowDifference(
+                    table=table, key={}, actual={name: str(actual_counts)}, expected={name: str(expected_counts)}
+                )
+
+
+def _new_ids(changes: TableChanges) -> set[str]:
+    if len(changes.key) != 1:
+        return set()
+    return {canonical_text(row.new.get(changes.key[0])) for row in row_changes(changes) if not row.old}
+
+
+def _count_values(changes: TableChanges, column: str) -> Counter[str]:
+    values = [row.written.get(column) for row in row_changes(changes)]
+    return Counter(canonical_text(value) for value in values if value is not None)
 
 
 def _affected_rows(own: TableChanges, other: TableChanges) -> list[RowChange]:
@@ -185,8 +224,8 @@ def _changed_row(table: str, key: Sequence[str], actual: TableRow, expected: Tab
     actual_texts = {}
     expected_texts = {}
     for path, (actual_value, expected_value) in _differing_values(actual, expected).items():
-        actual_texts[path] = _shown(actual_value, beside=expected_value)
-        expected_texts[path] = _shown(expected_value, beside=actual_value)
+        actual_texts[_encodable(path)] = _shown(actual_value, beside=expected_value)
+        expected_texts[_encodable(path)] = _shown(expected_value, beside=actual_value)
     return RowDifference(table=table, key=_shown_key(actual, key), actual=actual_texts, expected=expected_texts)
 
 
@@ -238,7 +277,12 @@ def _shown(value: object, beside: object = _ABSENT) -> str:
         first_difference = next((index for index, (one, other) in enumerate(pairs) if one != other), 0)
         if first_difference > _CONTEXT_CHARS:
             text = f"...{text[first_difference - _CONTEXT_CHARS :]}"
-    return text[:_MAX_VALUE_CHARS]
+    return _encodable(text[:_MAX_VALUE_CHARS])
+
+
+def _encodable(text: str) -> str:
+    """Escape a lone surrogate, which JSON allows but an event does not."""
+    return text.encode("utf-8", "backslashreplace").decode()
 
 
 def _unmasked(value: object) -> object:

@@ -17,8 +17,7 @@ def has_effect(runs: SerialRuns, position: int) -> bool:
     The test may expect a refusal, as for the last seat. That request changes the state if it is sent earlier.
     """
     request = runs.requests[position]
-    name = runs.names[position]
-    if http.is_safe(request.method) or any(fnmatchcase(name, pattern) for pattern in runs.options.allow_no_effect):
+    if _need_not_write(runs, position):
         return True
     for start in range(position, 0, -1):
         read = runs.serial(Order((position,), start)).first
@@ -27,6 +26,23 @@ def has_effect(runs: SerialRuns, position: int) -> bool:
         if read.state and is_success(answer.status) and not redirects_to_login(request, answer):
             return True
     return False
+
+
+def is_working(runs: SerialRuns, position: int) -> bool:
+    """Tell whether a request does what it is meant to do. A saved trial is not fixed if its login has merely stopped working."""
+    if _need_not_write(runs, position):
+        return not _is_refused(runs, position)
+    return has_effect(runs, position)
+
+
+def _need_not_write(runs: SerialRuns, position: int) -> bool:
+    is_allowed = any(fnmatchcase(runs.names[position], pattern) for pattern in runs.options.allow_no_effect)
+    return is_allowed or http.is_safe(runs.requests[position].method)
+
+
+def _is_refused(runs: SerialRuns, position: int) -> bool:
+    (answer,) = runs.alone(position).first.answers
+    return not is_success(answer.status) or redirects_to_login(runs.requests[position], answer)
 
 
 def gaps_of_test(runs: SerialRuns) -> Iterator[str]:
@@ -45,8 +61,7 @@ def gaps_of_request(runs: SerialRuns, position: int) -> Iterator[str]:
     name = runs.names[position]
     run = runs.alone(position)
     (answer,) = run.first.answers
-    is_refused = not is_success(answer.status) or redirects_to_login(runs.requests[position], answer)
-    if is_refused:
+    if _is_refused(runs, position):
         yield f"a successful {name}, which answered {answer_text(answer)}"
     if options.races and run.first.state and not hold_points(runs, Order.of(position)):
         yield f"races inside {name}, which sends no statement that can be held"

@@ -62,7 +62,24 @@ class Mask(NamedTuple):
         return table, ".".join(steps)
 
 
-def learn_masks(first: State, second: State) -> Iterator[Mask]:
+class RowSample(NamedTuple):
+    """Whether two runs have written the same value to one column of one existing row.
+
+    In a table of settings, one row may hold a time and the next a balance. So the masks of a column
+    do not apply to a row whose samples are all stable.
+    """
+
+    path: ValuePath
+    """A table and a column."""
+    key: str
+    is_stable: bool
+
+
+Noise = Mask | RowSample
+"""One fact that fault-free runs have shown."""
+
+
+def learn_masks(first: State, second: State) -> Iterator[Noise]:
     """Yield the masks for two fault-free runs of the same requests."""
     for table, changes in first.items():
         # SQLite's row numbers cannot be varied between runs, so they are masked by rule.
@@ -74,6 +91,19 @@ def learn_masks(first: State, second: State) -> Iterator[Mask]:
         second_rows = _written_rows(second.get(table, UNCHANGED))
         if len(first_rows) == len(second_rows):
             yield from _masks_of_fields((table,), first_rows, second_rows)
+        yield from _row_samples(table, changes, second.get(table, UNCHANGED))
+
+
+def _row_samples(table: str, first: TableChanges, second: TableChanges) -> Iterator[RowSample]:
+    second_updates = {change.key: change.written for change in row_changes(second) if change.old}
+    for change in row_changes(first):
+        if not change.old:
+            continue  # the key of a new row may belong to another row in a race
+        also_written = second_updates.get(change.key, {})
+        for column, value in change.written.items():
+            if column in also_written:
+                is_stable = canonical_text(value) == canonical_text(also_written[column])
+                yield RowSample((table, column), change.key, is_stable)
 
 
 def _written_rows(changes: TableChanges) -> list[TableRow]:

@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from simharness.processes.shared.table_changes import State, TableChanges
 from simharness.services.consistency.answers import SerialAnswers, response_row
 from simharness.services.consistency.differences import differences
-from simharness.services.consistency.masks import Mask
+from simharness.services.consistency.masks import Noise
 from simharness.services.consistency.observation import StateRead, UnhandledError
 from simharness.services.consistency.states import without_ignored
 from simharness.services.shared.consistency_script import is_success
@@ -52,7 +52,7 @@ class Oracle:
     response_tables: Mapping[int, str] = field(default_factory=dict)
     """For each request whose response is compared, by its index: the name of the table that holds the response."""
     allowed: list[Allowed] = field(default_factory=list)
-    masks: dict[Mask, None] = field(default_factory=dict)
+    masks: dict[Noise, None] = field(default_factory=dict)
     errors: list[UnhandledError] = field(default_factory=list)
     answers: SerialAnswers | None = None
     """None unless the trial is a race."""

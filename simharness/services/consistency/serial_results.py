@@ -9,7 +9,7 @@ from simharness.processes.protocols import http
 from simharness.services.consistency.answers import SerialAnswers, response_table
 from simharness.services.consistency.differences import unstable_tables
 from simharness.services.consistency.fault_points import has_background_work
-from simharness.services.consistency.masks import Mask, adds_up, increase, learn_masks
+from simharness.services.consistency.masks import Noise, adds_up, increase, learn_masks
 from simharness.services.consistency.observation import Observation
 from simharness.services.consistency.oracle import Allowed, Oracle
 from simharness.services.consistency.order import Order, Variation
@@ -66,7 +66,7 @@ def _add_serial_orders(oracle: Oracle, runs: SerialRuns, order: Order) -> None:
         if varied.last.statuses != run.last.statuses:
             varied = runs.serial(serial_order, Variation.LATER)
         _learn_masks(oracle, runs, serial_order, indexes, varied)
-    oracle.answers = _serial_answers(runs, order)
+    oracle.answers = _serial_answers(runs, order)._replace(readers=tuple(oracle.response_tables))
 
 
 def _serial_answers(runs: SerialRuns, order: Order) -> SerialAnswers:
@@ -134,7 +134,7 @@ def only_reads(runs: SerialRuns, position: int) -> bool:
     return is_success(read.statuses[0]) and not read.state
 
 
-def masks_of(runs: SerialRuns, position: int) -> dict[Mask, None]:
+def masks_of(runs: SerialRuns, position: int) -> dict[Noise, None]:
     """Return the masks that one request needs. This is also the control: by itself, it must always have the same effect.
 
     Raises:
@@ -158,7 +158,7 @@ def masks_of(runs: SerialRuns, position: int) -> dict[Mask, None]:
     return {mask: None for mask in masks if not _is_counter(runs, position, mask)}
 
 
-def _is_counter(runs: SerialRuns, position: int, mask: Mask) -> bool:
+def _is_counter(runs: SerialRuns, position: int, mask: Noise) -> bool:
     """Tell whether a request adds a fixed amount to a number. With random test data, a mask would hide its lost updates."""
     if not increase(runs.alone(position).first.state, mask.path):
         return False

@@ -20,6 +20,8 @@ class RowChange(NamedTuple):
     new: TableRow
     old: TableRow
     """The row with the same primary key that it has replaced. Empty for an insert."""
+    key: str = ""
+    """Its primary key, as canonical text."""
 
     @property
     def written(self) -> TableRow:
@@ -40,7 +42,7 @@ def row_changes(changes: TableChanges) -> Iterator[RowChange]:
 
     old_rows = {key_of(row): row for row in changes.removed} if changes.key else {}
     for row in changes.added:
-        yield RowChange(row, old_rows.get(key_of(row), {}))
+        yield RowChange(row, old_rows.get(key_of(row), {}), key_of(row))
 
 
 def without_ignored(state: State, ignore: Sequence[str]) -> State:

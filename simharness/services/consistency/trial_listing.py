@@ -20,6 +20,7 @@ from simharness.services.consistency.fault_points import compared_writes
 from simharness.services.consistency.gaps import busy_services, gaps_of_request, gaps_of_test, has_effect
 from simharness.services.consistency.listed_faults import faults_after_lost_reply, first_faults
 from simharness.services.consistency.listed_holds import holds_of
+from simharness.services.consistency.masks import Mask
 from simharness.services.consistency.observation import Visit
 from simharness.services.consistency.order import Order
 from simharness.services.consistency.serial_results import changes_state_later, only_reads, oracle_of
@@ -49,7 +50,7 @@ def first_trials(runs: SerialRuns) -> CheckFindings:
 
 def after_trial(runs: SerialRuns, trial: ConsistencyTrial, visits: Sequence[Visit]) -> CheckFindings:
     """Return what a finished trial adds to the summary, and the trials that follow from it. `visits` are the trial's own."""
-    findings = CheckFindings(masks=[mask.name for mask in oracle_of(runs, trial).masks])
+    findings = CheckFindings(masks=[mask.name for mask in oracle_of(runs, trial).masks if isinstance(mask, Mask)])
     order = Order.of_trial(trial)
     if trial.fault is not None:
         if trial.fault.kind == "lose_reply":

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from simharness.processes.protocols import http
 from simharness.services.consistency.conductor import MAX_READS, TrialConductor
 from simharness.services.consistency.fault_points import TrialPoint, fault_points, hold_points
-from simharness.services.consistency.gaps import has_effect
+from simharness.services.consistency.gaps import is_working
 from simharness.services.consistency.order import Order
 from simharness.services.consistency.serial_results import oracle_of
 from simharness.services.consistency.serial_runs import Prepared, SerialRuns
@@ -78,8 +78,7 @@ def _prepare_at(runs: SerialRuns, trial: ConsistencyTrial, point: TrialPoint | N
     conductor = runs.conductor(order, pacing=Pacing.OVERLAPPING if trial.is_race else Pacing.RETRYING)
     conductor.oracle = oracle_of(runs, replace(trial, fault=point.fault if point else None))
     conductor.is_trial = True
-    changes_state = any(runs.alone(position).first.state for position in trial.requests)
-    conductor.is_vacuous = not (changes_state and all(has_effect(runs, position) for position in trial.requests))
+    conductor.is_vacuous = not all(is_working(runs, position) for position in trial.requests)
     if not trial.is_race:
         conductor.reads = MAX_READS - 1  # after a fault, a job may be delivered again when its lease expires
     if point is None:

@@ -18,7 +18,8 @@ CHECK: Final = "world.check_consistency"
 RETRY_PAUSES: Final = (1, 2, 4, 8, 16, 32)
 """Seconds between retries. Every pooled connection may fail once, and a lock taken by the first
 attempt may have to expire."""
-_TRY_LATER: Final = (408, 409, 423, 425, 429)
+TRY_LATER: Final = (408, 409, 423, 425, 429)
+"""The statuses below 500 with which a server may ask for another attempt."""
 
 
 def is_success(status: int) -> bool:
@@ -37,7 +38,7 @@ def needs_retry(statuses: list[int]) -> bool:
     A status such as 409 is final on the first attempt. On a retry it means "try later", since the
     failed attempt may still hold a lock.
     """
-    return is_failure(statuses[-1]) or (statuses[-1] in _TRY_LATER and len(statuses) > 1)
+    return is_failure(statuses[-1]) or (statuses[-1] in TRY_LATER and len(statuses) > 1)
 
 
 class CheckOptions(msgspec.Struct, frozen=True, kw_only=True):

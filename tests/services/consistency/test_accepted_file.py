@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from simharness.search.findings.exact_differences import error_subject
 from simharness.services.consistency.accepted_file import AcceptedFindings
 from simharness.services.consistency.answers import SerialAnswers
 from simharness.services.consistency.conductor import TrialConductor
@@ -103,3 +104,12 @@ def test_an_error_of_the_test_is_accepted_only_after_the_comparison() -> None:
     assert conductor.review("test", FAILED) == FAILED
     conductor.review("test", {"kind": STATE_COMPARED})
     assert conductor.review("test", FAILED)["accepted_error"] == "KeyError"
+
+
+@pytest.mark.parametrize(("caller", "suffix"), [("app/views.py", ", called by add_tag()"), ("flask/app.py", "")])
+def test_an_error_is_named_with_its_caller_in_the_application(caller: str, suffix: str) -> None:
+    traceback = (
+        f'  File "{caller}", line 9, in view\n    add_tag()\n  File "app/db.py", line 2, in sql\n    run(text)\n'
+    )
+    error = {"signature": "KeyError at app/db.py:2", "traceback": traceback}
+    assert error_subject(error) == f"KeyError at app/db.py: run(text){suffix}"

@@ -87,3 +87,9 @@ def test_a_refusal_may_show_only_in_the_body(is_follower_refused) -> None:
     shown = [difference.actual for difference in serial.differences([won, won])]
     assert shown == ([['200 {"ok": true}'] * 2] if is_follower_refused else [])
     assert not serial.differences([lost, won])
+
+
+@pytest.mark.parametrize(("status", "subjects"), [(404, ["status 404"]), (409, []), (200, [])])
+def test_a_reader_may_only_be_told_to_try_again(status, subjects) -> None:
+    serial = SerialAnswers(answers(200, 200), answers(200, 200), readers=[1])
+    assert [difference.subject for difference in serial.differences(answers(200, status))] == subjects

@@ -152,3 +152,30 @@ def test_a_long_value_is_shown_at_its_difference() -> None:
     (row,) = differences(one, other, ())
     assert row.actual is not None
     assert row.actual["page"].endswith('total: 170"')
+
+
+def test_a_noisy_row_does_not_mask_a_stable_row() -> None:
+    def settings(token: str, credit: int) -> State:
+        before = [{"id": "token", "value": ""}, {"id": "credit", "value": 100}]
+        return change(before, [{"id": "token", "value": token}, {"id": "credit", "value": credit}])
+
+    masks = list(learn_masks(settings("a", 80), settings("b", 80)))
+    assert [subjects(settings("c", credit), settings("a", 80), masks) for credit in (80, 90)] == [[], ["t.value"]]
+
+
+@pytest.mark.parametrize(("order_ids", "found"), [((8, 7), []), ((8, 8), ["items.order_id (rows for each id)"])])
+def test_masked_ids_keep_the_number_of_their_references(order_ids, found) -> None:
+    def state(new_orders: tuple[int, int], references: tuple[int, int]) -> State:
+        orders = TableChanges(added=[{"id": number} for number in new_orders], key=["id"])
+        return {"orders": orders, "items": TableChanges(added=[{"order_id": number} for number in references])}
+
+    serial = state((1, 2), (1, 2))
+    masks = learn_masks(serial, state((3, 4), (3, 4)))
+    assert subjects(state((7, 8), order_ids), serial, masks) == found
+
+
+def test_a_lone_surrogate_is_escaped() -> None:
+    (row,) = differences(
+        change([], [{"id": 1, "doc": r'{"\ud83d": "\ud83d"}'}]), change([], [{"id": 1, "doc": "{}"}]), ()
+    )
+    assert row.actual == {r"doc.\ud83d": r'"\ud83d"'}
