@@ -313,7 +313,8 @@ def stale_read(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
 
     # Prefer a read of the very row that changes, and then a table that differs.
     suspects = [one for one in actions if one.read.table == one.write.table] or [*actions]
-    suspects = [one for one in suspects if _is_same_row(one)] or suspects
+    if differs_in_sql or _has_failure(log):  # otherwise any write counts as harmful, even that of a `last_seen` column
+        suspects = [one for one in suspects if _is_same_row(one)] or suspects
     suspects = [one for one in suspects if one.write.table in tables] or suspects
     if len({general_name(one.write) for one in suspects}) > 1:
         return None  # we cannot tell which read has mattered
