@@ -123,9 +123,10 @@ def _format_findings(reports: Sequence[Report], session: Session, *, is_full: bo
         index.append(cut(f"{number:>3}. {summary}", COLUMNS))
     if not_printed:
         texts.append("\n".join(["The other reports, which `pytest -v` also prints:", *not_printed]))
-    index.append("To keep a finding without failing the test, run `pytest --sim-accept`.")
-    shown_index = index if len(reports) > 1 else index[-1:]
-    return without_controls("\n\n".join((*texts, "\n".join(shown_index))))
+    ending = index if len(reports) > 1 else []
+    if not session.options.accept:
+        ending.append("To keep a finding without failing the test, run `pytest --sim-accept`.")
+    return without_controls("\n\n".join((*texts, "\n".join(ending))).rstrip())
 
 
 def _summarise_finding(finding: Finding) -> str:

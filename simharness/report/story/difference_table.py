@@ -14,7 +14,7 @@ from simharness.search.findings.sql_text import mentions
 from simharness.simulator.process_formats.consistency import Inconsistency, RowDifference
 
 _MAX_BRIEF_ROWS: Final = 5
-_MIN_CELL_CHARS: Final = 11
+_MIN_CELL_CHARS: Final = len("if sent twice")
 _SHORT_KEY: Final = " (id=1)"
 _GAP: Final = "  "
 

@@ -55,6 +55,9 @@ def rows_of(log: TrialLog) -> list[ReportRow]:
         rows.append(ReportRow(at_ns, "", f"{peer} {text}", Rank.DISTURBED, style="fault"))
     for at_ns, peer, text in log.errors:
         rows.append(ReportRow(at_ns, "", f"{peer} fails: {text}", Rank.DISTURBED, style="broken"))
+    if log.found and log.found.answers:
+        for at_ns, peer, text in log.logged_errors:
+            rows.append(ReportRow(at_ns, "", f"{peer} logs: {text}", Rank.DISTURBED, style="broken"))
 
     last_ns = max((row.at_ns for row in rows), default=0)
     answer_rank = Rank.ANSWER if log.found else Rank.DISTURBED  # the headline of a finding has the statuses

@@ -34,7 +34,7 @@ from simharness.simulator.process_formats.consistency import (
 )
 from simharness.simulator.process_formats.interactions import RequestEffect, interaction_of
 from simharness.simulator.process_formats.origins import CodeLine
-from simharness.simulator.process_formats.program_events import PROGRAM_FAILED
+from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
 from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
 from simharness.simulator.scenario.checks import Event, Trace
 from simharness.simulator.scenario.mutations import PeerKill, ProcessExit, Stall
@@ -43,6 +43,7 @@ from simharness.simulator.scenario.scenario import trial_of
 _ROW_COUNT: Final = re.compile(r"^(?:SELECT|UPDATE|DELETE|INSERT 0) (\d+)")
 """How PostgreSQL says how many rows a statement has returned or changed."""
 _NO_ROWS: Final = re.compile(r"(?:OK, )?0 rows")
+_EXCEPTION_LINE: Final = re.compile(r"^[\w.]+: .*", re.MULTILINE)
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
@@ -152,6 +153,8 @@ class TrialLog:
     crashes: Sequence[Incident] = ()
     errors: Sequence[Incident] = ()
     """The unhandled errors of services."""
+    logged_errors: Sequence[Incident] = ()
+    """The errors that services have caught and logged. They may explain a status such as 500."""
 
     @property
     def fault(self) -> TrialFault | None:
@@ -227,7 +230,18 @@ def read_trial(trace: Trace, requests: Sequence[Request]) -> TrialLog | None:
             for event in failures
             if event.host != TEST_PEER
         ],
+        logged_errors=[
+            Incident(event.at_ns, str(event.host), first_error(event.event))
+            for event in events
+            if event.kind == PROGRAM_ERROR_TOLERATED and event.host != TEST_PEER
+        ],
     )
+
+
+def first_error(event: Mapping[str, Any]) -> str:
+    """Return the line that names the first exception in an error's traceback. Later ones are often its consequences."""
+    found = _EXCEPTION_LINE.search(str(event.get("traceback", "")))
+    return found[0] if found else str(event.get("error", "")).partition("\n")[0]
 
 
 def _crashes(events: Sequence[Event]) -> list[Incident]:

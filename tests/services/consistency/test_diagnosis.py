@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from simharness.search.findings.diagnosis import cause_of
-from simharness.search.findings.trial_log import calls_of
+from simharness.search.findings.trial_log import calls_of, first_error
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.interactions import RequestEffect
 from simharness.simulator.process_formats.origins import CodeLine, StatementOrigin
@@ -172,3 +172,11 @@ def test_the_line_of_a_statement_is_not_in_a_helper_or_an_override():
         for text, stack in stacks.items()
     ]
     assert [call.line for call in calls_of(requests, {})] == [read, write]
+
+
+def test_a_logged_error_is_shown_by_its_first_exception() -> None:
+    traceback = (
+        'Traceback (most recent call last):\n  File "a.py", line 1, in f\nsqlite3.OperationalError: database is locked\n\n'
+        "During handling of the above exception, another exception occurred:\n\nRollbackError: too late"
+    )
+    assert first_error({"traceback": traceback}) == "sqlite3.OperationalError: database is locked"
