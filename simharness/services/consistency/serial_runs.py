@@ -27,7 +27,7 @@ from simharness.simulator.engine.records import Record
 from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
 from simharness.simulator.process_formats.service_test import replica_ids
 from simharness.simulator.scenario.mutations import Triggered
-from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits
 from simharness.simulator.scenario_files.emit import emit
 from simharness.support.errors import ArgumentError
 from simharness.support.run_context.debugging import debugging
@@ -70,9 +70,9 @@ class SerialRuns:
         self._shared_cache = shared_cache()
         self._recorded_cache = recorded_cache()
         self._shared_cache.update(self._recorded_cache)  # a replay brings its serial runs with it
-        # Hash the text, which stays the same when a second run loads the scenario from TOML. The name
-        # and the timeout vary between the runs of one check.
-        text = emit(replace(self.scenario, name="", duration_ns=0))
+        # Hash the text, which stays the same when a second run loads the scenario from TOML. The name,
+        # the timeout and the limits for shrinking vary between the runs of one check.
+        text = emit(replace(self.scenario, name="", duration_ns=0, shrink=ShrinkLimits()))
         self._scenario_digest = hashlib.sha256(text.encode()).digest()
 
     # --- the recorded requests ---------------------------------------------------------------------------------------
