@@ -12,6 +12,7 @@ from simharness.search.failures import Failure
 from simharness.search.trial_cause import Anomaly, Cause
 from simharness.simulator.process_formats.consistency import Difference
 from simharness.simulator.process_formats.origins import CodeLine
+from simharness.simulator.scenario.scenario import trial_of
 
 _ORDER_OF_ANOMALIES: Final = (
     Anomaly.LOST_UPDATE,
@@ -67,8 +68,8 @@ class Finding:
 
 
 def _is_race(failure: Failure) -> bool:
-    test = failure.scenario.test
-    return test is not None and test.consistency is not None and test.consistency.is_race
+    trial = trial_of(failure.scenario)
+    return trial is not None and trial.is_race
 
 
 def _group_key(failure: Failure) -> Hashable:

@@ -6,7 +6,7 @@ or the job that it belongs to (see `senders.py`). A call's *tables* are SQL tabl
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import pairwise
@@ -225,17 +225,15 @@ def read_trial(trace: Trace, requests: Sequence[Request]) -> TrialLog | None:
         calls=calls,
         faulted_call=_faulted_call(found.fault if found else trial.fault, events, calls),
         crashes=_crashes(events),
-        errors=[
-            Incident(event.at_ns, str(event.host), failure_title(event.event))
-            for event in failures
-            if event.host != TEST_PEER
-        ],
-        logged_errors=[
-            Incident(event.at_ns, str(event.host), first_error(event.event))
-            for event in events
-            if event.kind == PROGRAM_ERROR_TOLERATED and event.host != TEST_PEER
-        ],
+        errors=_service_errors(events, PROGRAM_FAILED, failure_title),
+        logged_errors=_service_errors(events, PROGRAM_ERROR_TOLERATED, first_error),
     )
+
+
+def _service_errors(events: Sequence[Event], kind: str, describe: Callable[[Mapping[str, Any]], str]) -> list[Incident]:
+    """Return the services' error events of one kind."""
+    errors = [event for event in events if event.kind == kind and event.host != TEST_PEER]
+    return [Incident(event.at_ns, str(event.host), describe(event.event)) for event in errors]
 
 
 def first_error(event: Mapping[str, Any]) -> str:

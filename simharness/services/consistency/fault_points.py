@@ -75,6 +75,11 @@ def has_background_work(runs: SerialRuns, order: Order) -> bool:
     return False
 
 
+def is_sql(site: Site, options: CheckOptions) -> bool:
+    """Tell whether a site is a statement of SQLite, or a message to an SQL server."""
+    return site.type == "statement" or site.other in options.sql_servers
+
+
 def compared_writes(run: Observation, options: CheckOptions) -> list[Visit]:
     """Return the writes of a run that the check might notice."""
     return [visit for visit in _compared_visits(run, options) if visit.is_write]
@@ -97,9 +102,8 @@ def _background_writes(run: Observation, options: CheckOptions) -> list[Visit]:
     first_visits: dict[Site, Visit] = {}
     for visit in run.visits:
         site = visit.interaction.site
-        is_sql = site.type == "statement" or site.other in options.sql_servers
         is_in_pause = 0 < visit.after_ms - run.first.answers[0].after_ms < options.settle_ms
-        if is_sql and is_in_pause and visit.interaction.effect is RequestEffect.WRITE:
+        if is_sql(site, options) and is_in_pause and visit.interaction.effect is RequestEffect.WRITE:
             first_visits.setdefault(site, visit)
     return list(first_visits.values())
 

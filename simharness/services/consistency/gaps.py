@@ -8,7 +8,7 @@ from simharness.services.consistency.answers import answer_text, redirects_to_lo
 from simharness.services.consistency.fault_points import compared_writes, hold_points
 from simharness.services.consistency.order import Order
 from simharness.services.consistency.serial_runs import SerialRuns
-from simharness.services.shared.consistency_script import is_success
+from simharness.services.shared.consistency_script import HttpAnswer, HttpRequest, is_success
 
 
 def has_effect(runs: SerialRuns, position: int) -> bool:
@@ -23,7 +23,7 @@ def has_effect(runs: SerialRuns, position: int) -> bool:
         read = runs.serial(Order((position,), start)).first
         (answer,) = read.answers
         # A refusal can change the state too, through a session or an audit log.
-        if read.state and is_success(answer.status) and not redirects_to_login(request, answer):
+        if read.state and not _is_refusal(request, answer):
             return True
     return False
 
@@ -42,7 +42,11 @@ def _need_not_write(runs: SerialRuns, position: int) -> bool:
 
 def _is_refused(runs: SerialRuns, position: int) -> bool:
     (answer,) = runs.alone(position).first.answers
-    return not is_success(answer.status) or redirects_to_login(runs.requests[position], answer)
+    return _is_refusal(runs.requests[position], answer)
+
+
+def _is_refusal(request: HttpRequest, answer: HttpAnswer) -> bool:
+    return not is_success(answer.status) or redirects_to_login(request, answer)
 
 
 def gaps_of_test(runs: SerialRuns) -> Iterator[str]:

@@ -6,7 +6,8 @@ A request is held before each write, and before each read of something that the 
 
 from typing import NamedTuple
 
-from simharness.services.consistency.fault_points import hold_points
+from simharness.search.findings.trial_log import table_name
+from simharness.services.consistency.fault_points import hold_points, is_sql
 from simharness.services.consistency.observation import Observation, Visit
 from simharness.services.consistency.order import Order
 from simharness.services.consistency.serial_runs import SerialRuns
@@ -62,14 +63,9 @@ def _own_writes(run: Observation) -> list[Interaction]:
 def _may_see_write(read: Interaction, run: Observation, options: CheckOptions) -> bool:
     """Tell whether a read may see a write of the first request of a serial run."""
     writes = [write for write in _own_writes(run) if write.site.other == read.site.other]
-    is_sql = read.site.type == "statement" or read.site.other in options.sql_servers
-    if not is_sql:
+    if not is_sql(read.site, options):
         return bool(writes)  # we do not know which keys or paths belong together
     named_tables = [table for write in writes for table in write.tables]
     changed_tables = list(run.first.state)  # a trigger or a cascade changes tables that no statement names
-    written_tables = [_bare_name(table) for table in named_tables + changed_tables]
-    return any(_bare_name(table) in written_tables for table in read.tables)
-
-
-def _bare_name(table: str) -> str:
-    return table.rpartition(".")[2].lower()
+    written_tables = [table_name(table) for table in named_tables + changed_tables]
+    return any(table_name(table) in written_tables for table in read.tables)
