@@ -34,6 +34,7 @@ from simharness.search.scenario_header import header_of
 
 WORKER = Path(__file__).with_name("recall_worker.py")
 PERF_EVENT_OPEN = {"x86_64": 298, "aarch64": 241}
+USUAL_LIMITS = (10, 30, 100)
 End = Literal["hit", "missed", "CPU cap", "error"]
 
 
@@ -210,16 +211,17 @@ def measure(search: Search, bugs: Sequence[Bug], options: argparse.Namespace) ->
         with start_worker(packages(bug.patch), entry.folder, "replay", file) as replayed:
             return next(replayed)
 
-    arguments = search.test, str(options.seed), json.dumps(search.parameters)
+    arguments = search.test, str(options.seed), json.dumps(search.parameters), str(options.examples)
     try:
         with start_worker(packages(None), entry.folder, "search", *arguments) as runs:
-            yield from find_hits(bugs, runs, run_patched, options.examples, options.cpu_cap)
+            yield from find_hits(bugs, runs, run_patched, options.examples * options.searches, options.cpu_cap)
     finally:
         shutil.rmtree(scratch, ignore_errors=True)
 
 
-def totals(results: Sequence[Result]) -> Iterator[str]:
-    for limit in (10, 30, 100):
+def totals(results: Sequence[Result], limits: Sequence[int] = USUAL_LIMITS) -> Iterator[str]:
+    """Yield the number of hits within each limit on the examples, and the cost of the median bug."""
+    for limit in limits:
         hits = [result for result in results if result.end == "hit" and result.examples <= limit]
         stopped = sum(result.end != "hit" and result.examples < limit for result in results)
         notes = f"{sum(hit.symptom_only for hit in hits)} by symptom only; {stopped} not searched that far"
@@ -229,7 +231,7 @@ def totals(results: Sequence[Result]) -> Iterator[str]:
     yield f"CPU seconds to the median bug: {f'{median:.1f}' if math.isfinite(median) else 'unknown'}"
 
 
-def report(file: Path, names: set[str]) -> Iterator[str]:
+def report(file: Path, names: set[str], limits: Sequence[int]) -> Iterator[str]:
     """Yield the latest results of these bugs in a file, with totals for each checkout and seed."""
     groups: defaultdict[str, dict[str, Result]] = defaultdict(dict)
     for row in map(json.loads, file.read_text("utf-8").splitlines()):
@@ -237,7 +239,7 @@ def report(file: Path, names: set[str]) -> Iterator[str]:
         if row["bug"] in names:
             groups[title][row["bug"]] = Result(**row)
     for title, results in groups.items():
-        yield from (title, *map(str, results.values()), *totals([*results.values()]), "")
+        yield from (title, *map(str, results.values()), *totals([*results.values()], limits), "")
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -248,7 +250,8 @@ def main(arguments: Sequence[str]) -> int:
     add = parser.add_argument
     add("names", nargs="*", metavar="SYSTEM[/FINDING]", help="default: all")
     add("--seed", type=int, default=1)
-    add("--examples", type=int, default=100, help="the maximum for each test")
+    add("--examples", type=int, default=100, help="the length of a search")
+    add("--searches", type=int, default=1, help="the maximum for each test; each search resumes the one before")
     add("--cpu-cap", type=float, default=math.inf, metavar="SECONDS", help="for each test, with its patched runs")
     add("--checkout", type=path, default=ROOT, help="the simharness to measure; the tests are always those here")
     add("--environments", type=path, metavar="DIR", help="the .venv-real of another checkout, which is only read")
@@ -266,8 +269,11 @@ def main(arguments: Sequence[str]) -> int:
     needed += [options.environments / search.entry.name for search in searches if options.environments]
     if missing := [file for file in needed if not file.exists()]:
         parser.error(f"{missing[0]} does not exist")
+    search_ends = [number * options.examples for number in range(1, options.searches + 1)]
+    limits = search_ends if options.searches > 1 else USUAL_LIMITS
     if options.report:
-        sys.stdout.write("\n".join(report(options.out, {bug.name for bugs in searches.values() for bug in bugs})))
+        names = {bug.name for bugs in searches.values() for bug in bugs}
+        sys.stdout.write("\n".join(report(options.out, names, limits)))
         return 0
     with cpu_clock(os.getpid()) as clock:
         if math.isnan(clock()) and options.cpu_cap < math.inf:
@@ -281,7 +287,7 @@ def main(arguments: Sequence[str]) -> int:
             sys.stdout.write(f"{result}\n")
             sys.stdout.flush()
             results.append(result)
-    sys.stdout.writelines(f"{line}\n" for line in totals(results))
+    sys.stdout.writelines(f"{line}\n" for line in totals(results, limits))
     return int(any(result.end == "error" for result in results))
 
 

@@ -1,6 +1,7 @@
 """Runs examples for `recall.py`, in the environment of a real system and with the simharness under measurement.
 
-`search TEST SEED PARAMETERS` runs the examples of a search, and `replay FILE` runs one file.
+`search TEST SEED PARAMETERS LENGTH` runs searches of LENGTH examples, each of which resumes the one before.
+`replay FILE` runs one file.
 Each line of input asks for one example, and the answer is a line of JSON.
 """
 
@@ -9,10 +10,11 @@ import json
 import sys
 from collections.abc import Generator
 from contextlib import closing, redirect_stdout
-from itertools import islice
+from itertools import count, islice
 
 from hypothesis import strategies as st
 
+from simharness.search.coverage.history import History
 from simharness.search.judge_run import ExampleResult, judge_first_run, run_example
 from simharness.search.loop import NeedsExecutablesError
 from simharness.search.settings import seed_number
@@ -25,8 +27,8 @@ from simharness.sweep.scenario_targets import load_test
 MAX_RUNS = 100_000
 
 
-def search(test_id: str, seed: str, parameters: str) -> Generator[ExampleResult]:
-    """Yield the results of a search, without confirming or shrinking a failure.
+def search(test_id: str, seed: str, parameters: str, length: str) -> Generator[ExampleResult]:
+    """Yield the results of successive searches, without confirming or shrinking a failure.
 
     Only pytest can run `parametrize`, so those values become strategies.
     """
@@ -36,13 +38,21 @@ def search(test_id: str, seed: str, parameters: str) -> Generator[ExampleResult]
     searchable = test.searchable()
     with watching_sources():  # the examples share their cache of serial runs
         try:
-            yield from planned_results(searchable, int(seed))
+            yield from resumed_results(searchable, int(seed), int(length))
         except NeedsExecutablesError as error:
-            yield from planned_results(searchable.with_executables(error.reason), int(seed))
+            yield from resumed_results(searchable.with_executables(error.reason), int(seed), int(length))
 
 
-def planned_results(searchable, seed: int) -> Generator[ExampleResult]:
-    planner = searchable.planner(seed_number(seed))
+def resumed_results(searchable, first_seed: int, length: int) -> Generator[ExampleResult]:
+    """Like the sessions of a user, each search has a new seed and the history of the earlier searches."""
+    history = History()
+    for seed in count(first_seed):
+        planner = searchable.planner(seed_number(seed), history=history)
+        yield from islice(planned_results(searchable, planner), length)
+        history = history.after(planner.fault_list.log)
+
+
+def planned_results(searchable, planner) -> Generator[ExampleResult]:
     for planned in islice(planner.examples(), MAX_RUNS):
         job = searchable.draw(planned)
         finished = searchable.read(job, job(KINDS))
