@@ -80,7 +80,7 @@ class Runner:
     def prepare(self) -> None:
         """Install the packages, and run the baseline once."""
         work = self._work
-        shutil.copytree(work.project, self._project, ignore=shutil.ignore_patterns(".*", "__pycache__", "findings"))
+        shutil.copytree(work.project, self._project, ignore=shutil.ignore_patterns(".*", "__pycache__"))
         subprocess.run(["uv", "venv", "--quiet", "--python", work.python, self._environment], check=True)
         packages = ["--editable", str(work.checkout), "pytest", *work.requirements]
         subprocess.run(["uv", "pip", "install", "--quiet", "--python", self._environment, *packages], check=True)
