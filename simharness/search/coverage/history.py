@@ -54,6 +54,11 @@ class SearchLog:
     """The entries of its list, by key, without their turns."""
     turns: dict[str, bool] = field(default_factory=dict)
     """For each entry that had its turn: whether it was tried."""
+    blocking_key: str | None = None
+    """The trial that the search set out to reach, if it has run nothing but ancestors so far.
+
+    That trial loses its turn. Otherwise, every later search of this length would get stuck on it too.
+    """
 
 
 class History(msgspec.Struct, frozen=True):
@@ -78,7 +83,10 @@ class History(msgspec.Struct, frozen=True):
         """Return the history with one more search."""
         entries = self._merged_with(log)
         search = self.searches + 1
-        for key, is_tried in log.turns.items():
+        turns = dict(log.turns)
+        if log.blocking_key is not None:
+            turns.setdefault(log.blocking_key, False)
+        for key, is_tried in turns.items():
             entry = entries.get(key, PastEntry(key))
             entries[key] = replace(entry, last_turn=search, was_tried=is_tried or entry.was_tried)
         # A search finds an entry without a parent by itself, so only its turn is worth keeping.
