@@ -102,12 +102,9 @@ class TrialQueue:
             self._log.blocking_key = trial.target.key
 
     def expects_more_urgent_trial(self, running: Iterable[QueuedTrial]) -> bool:
-        """Tell whether a running detour leads to a trial that should go before the one that `take` would return."""
-        if is_turn_of_top(self._taken_count):
-            return False
-        next_trial = min(self._waiting, key=_resumed_order)
-        next_priority = _priority(next_trial.target, needs_detour=next_trial.is_detour)
-        return any(_priority(trial.target) < next_priority for trial in running if trial.is_detour)
+        """Tell whether a running detour leads to a trial that is more urgent than all waiting trials."""
+        best_priority = min(_priority(trial.target, needs_detour=trial.is_detour) for trial in self._waiting)
+        return any(_priority(trial.target) < best_priority for trial in running if trial.is_detour)
 
     def _choose_target(self, listed: ListedTrial, entry: PastEntry) -> PastEntry:
         """Return the trial's most urgent descendant if that has waited longer, and otherwise the trial itself."""
