@@ -65,7 +65,7 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
     },
     "--sim-dask": {
         "metavar": "ADDRESS",
-        "help": "also search on this Dask cluster, which gets all environment variables",
+        "help": "also search on this Dask cluster",
     },
     "--sim-check-determinism": {"action": "store_true", "help": "run every example twice to check determinism"},
     "--sim-no-snapshots": {"action": "store_true", "help": "cold-start the services in each example"},

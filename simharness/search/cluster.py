@@ -9,8 +9,8 @@ local worker, because a `RemoteWorker` passes its messages on through a local pi
 Dask holds the child as the result of a task, and drops that result when the client releases it or
 disconnects. So the child ends even if pytest is killed.
 
-The child gets all of pytest's environment variables. A job may import the user's modules, and a
-variable that is missing there could silently change its result.
+The environment may hold secrets, so the child gets only `_SENT_VARIABLES`. That is enough, because a
+job runs the user's code only in simulated peers, which take their variables from the scenario.
 
 Only background threads wait for the cluster. Whatever goes wrong there looks to the pool like a
 worker that has died, and the pool then runs the job itself.
@@ -31,6 +31,7 @@ from simharness.support.dask_client import connect
 from simharness.support.errors import OperationalError
 from simharness.support.process_state import signals_blocked
 from simharness.support.run_context.machine_inputs import MachineInput
+from simharness.support.run_context.process_snapshots import NO_SNAPSHOTS
 from simharness.support.safe_repr import text_of
 from simharness.support.worker_process import NOTICE, WorkerEndedError, WorkerProcess, WorkerSetup
 
@@ -42,6 +43,16 @@ _POLL_S: Final = 1
 child, because Dask cannot interrupt a task."""
 _CLOSE_S: Final = 5
 """How long `close` waits for the scheduler."""
+_SENT_VARIABLES: Final = (
+    # Where programs, libraries and files are.
+    *("PATH", "HOME", "TMPDIR", "LD_LIBRARY_PATH", "DYLD_LIBRARY_PATH", "DYLD_FALLBACK_LIBRARY_PATH"),
+    *("PYTHONHOME", "PYTHONPATH", "PYTHONUSERBASE", "PYTHONPYCACHEPREFIX"),
+    # How file names are encoded.
+    *("LANG", "LC_ALL", "LC_CTYPE", "PYTHONUTF8"),
+    # Switches that the simulator reads.
+    *("PYTHONBREAKPOINT", NO_SNAPSHOTS),
+)
+"""The environment variables that a job depends on. `WorkerSetup` carries the hash seed and Python's options."""
 
 
 class Cluster:
@@ -97,7 +108,8 @@ class Cluster:
         if setup not in self._code:
             self._code[setup] = InstalledCode.of_this_process(self._outputs)
         address = self._free_threads.pop()
-        start = partial(_Child, setup, environment, self._code[setup])
+        sent_environment = {name: environment[name] for name in _SENT_VARIABLES if name in environment}
+        start = partial(_Child, setup, sent_environment, self._code[setup])
         return RemoteWorker(
             partial(self._relay, address, start),
             on_loss=lambda reason: self._warn_once(f"{address}: {reason}. Its examples run elsewhere"),

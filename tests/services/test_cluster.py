@@ -170,6 +170,26 @@ def test_a_worker_with_other_code_gets_no_job(tmp_path: Path, monkeypatch: pytes
     assert ["app.py differs from this machine" in warning for warning in warnings] == [True]
 
 
+class ReadsVariables(NamedTuple):
+    names: tuple[str, ...]
+
+    def __call__(self, _kinds) -> dict[str, str]:
+        return {name: os.environ[name] for name in self.names if name in os.environ}
+
+
+@pytest.mark.slow
+def test_a_worker_gets_the_search_path_but_no_secret(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("DEPLOY_TOKEN", "secret")
+    job = ReadsVariables(("PATH", "DEPLOY_TOKEN"))
+    with local_cluster(1) as dask_cluster, session_on(dask_cluster, []) as session:
+        workers = session.workers
+        workers.begin(KINDS, [])
+        wait_until(lambda: process_of_a_job(workers) != os.getpid())
+        workers.expect([job], left=10)
+        workers.serve()
+        assert workers.result(job) == {"PATH": os.environ["PATH"]}
+
+
 class UsesInputs(NamedTuple):
     folder: Path
 
