@@ -3,6 +3,7 @@
 Grouping rests on a guess, so a finding keeps the exact differences and the lines to fix of all its trials.
 """
 
+import re
 from collections.abc import Hashable
 from dataclasses import dataclass, field
 from typing import Final
@@ -14,6 +15,8 @@ from simharness.simulator.process_formats.consistency import Difference
 from simharness.simulator.process_formats.origins import CodeLine
 from simharness.simulator.scenario.scenario import trial_of
 
+_ROW_COUNT: Final = re.compile(r" \(\d+\)$")
+"""The end of a subject such as `extra rows in orders (2)`."""
 _ORDER_OF_ANOMALIES: Final = (
     Anomaly.LOST_UPDATE,
     Anomaly.CHECK_THEN_INSERT,
@@ -83,5 +86,6 @@ def _group_key(failure: Failure) -> Hashable:
         return cause.anomaly, cause.table, cause.request
     has_wrong_rows = failure.inconsistency is not None and bool(failure.inconsistency.serial)
     if has_wrong_rows or failure.inconsistency is None:
-        return _is_race(failure), frozenset(difference.subject for difference in failure.differences)
+        subjects = frozenset(_ROW_COUNT.sub("", difference.subject) for difference in failure.differences)
+        return _is_race(failure), subjects
     return frozenset(failure.differences)  # `status 500` says nothing about other requests

@@ -1,5 +1,6 @@
 """Judge a trial by the results of its serial runs. `serial_results.py` collects those results."""
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
@@ -74,11 +75,11 @@ class Oracle:
         `explained_failures` is the number of failed answers that are due to unhandled errors, which are judged by themselves.
         """
         results = self._compare_states(read)
-        state_subjects = _subjects(results[0])
+        state_subjects = list(_exact_subjects(results[0]).values())
         answers = self.answers.differences(read.answers, explained_failures) if self.answers else []
         answer_subjects = [difference.subject for difference in answers]
         accepted = [subject for subject in state_subjects + answer_subjects if subject in self.accepted]
-        wrong_state = self._new(state_subjects)
+        wrong_state = self._new_in(results[0])
         wrong_answers = self._new(answer_subjects)
         if not (wrong_state or wrong_answers):
             return Verdict(None, accepted)
@@ -88,7 +89,7 @@ class Oracle:
             fault=self.fault,
             serial=self._for_report(results) if wrong_state else [],
             answers=next((difference for difference in answers if difference.subject in wrong_answers), None),
-            differences=wrong_state + wrong_answers,
+            differences=self._new(state_subjects) + wrong_answers,
             accepted=accepted,
             # A wrong state says more than the answers, and usually has the same cause.
             signature=f"{self.title}: {', '.join(wrong_state or wrong_answers[:1])}",
@@ -104,7 +105,7 @@ class Oracle:
                 tolerance_seconds = _TIME_TOLERANCE_SECONDS + max(read.after_ms, allowed.after_ms) // 1_000
                 rows = differences(state, allowed.state, self.masks, tolerance_seconds)
                 results.append(SerialResult(order=list(allowed.order), rows=rows))
-        return sorted(results, key=lambda result: (len(self._new(_subjects(result))), len(result.rows)))
+        return sorted(results, key=lambda result: (len(self._new_in(result)), len(result.rows)))
 
     def _fits_answers(self, order: tuple[int, ...], statuses: Sequence[int]) -> bool:
         """Tell whether a trial with these statuses may have had the effect of the requests in `order`."""
@@ -120,7 +121,8 @@ class Oracle:
         """Keep the closest result of each order, without the rows that are accepted."""
         by_order: dict[tuple[int, ...], SerialResult] = {}
         for result in results:
-            rows = [row for row in result.rows if self._new(row.subjects)]
+            new_subjects = set(self._new_in(result))
+            rows = [row for row in result.rows if new_subjects.intersection(row.subjects)]
             by_order.setdefault(tuple(result.order), SerialResult(order=result.order, rows=rows[:_MAX_ROWS]))
         return list(by_order.values())
 
@@ -128,6 +130,18 @@ class Oracle:
         """Return the subjects that are not accepted."""
         return [subject for subject in subjects if subject not in self.accepted]
 
+    def _new_in(self, result: SerialResult) -> list[str]:
+        """Return the subjects of a result's rows that are not accepted, without the numbers of rows."""
+        return [subject for subject, exact in _exact_subjects(result).items() if exact not in self.accepted]
 
-def _subjects(result: SerialResult) -> list[str]:
-    return list(dict.fromkeys(subject for row in result.rows for subject in row.subjects))
+
+def _exact_subjects(result: SerialResult) -> dict[str, str]:
+    """Map each subject of the rows to what a user must accept, such as `extra rows in orders (2)`."""
+    subjects = {subject: subject for row in result.rows for subject in row.subjects}
+    row_counts = Counter[str]()
+    for row in result.rows:
+        if row.actual is None or row.expected is None:
+            (subject,) = row.subjects
+            actual_count, expected_count = row.counts
+            row_counts[subject] += abs(actual_count - expected_count)
+    return subjects | {subject: f"{subject} ({count})" for subject, count in row_counts.items()}

@@ -4,10 +4,12 @@ from pathlib import Path
 
 import pytest
 
+from simharness.processes.shared.table_changes import TableChanges
 from simharness.search.findings.exact_differences import error_subject
 from simharness.services.consistency.accepted_file import AcceptedFindings
 from simharness.services.consistency.answers import SerialAnswers
 from simharness.services.consistency.conductor import TrialConductor
+from simharness.services.consistency.observation import StateRead
 from simharness.services.consistency.oracle import Allowed, Oracle
 from simharness.services.shared.consistency_script import CheckOptions, HttpAnswer
 from simharness.services.shared.world_requests import ReportState
@@ -61,6 +63,28 @@ def test_a_malformed_file_is_never_overwritten(tmp_path: Path, content: bytes, m
     with pytest.raises(InputError, match=r"test_shop\.accepted\.toml") as error:
         accepted.append([("A title", [LOST_VIEW])])
     assert (message in str(error.value), accepted.path.read_bytes()) == (True, content)
+
+
+@pytest.mark.parametrize(
+    ("items", "subjects"),
+    [
+        ("aaa", []),
+        ("a", []),
+        ("aaaa", ["extra rows in cart (2)"]),
+        ("aabc", ["extra rows in cart (2)"]),
+        ("", ["missing rows in cart (2)"]),
+    ],
+)
+def test_rows_are_accepted_by_their_number(items: str, subjects: list[str]) -> None:
+    oracle = Oracle(
+        title="POST /a under a fault",
+        names=["POST /a"],
+        accepted=["extra rows in cart (1)", "missing rows in cart (1)"],
+        allowed=[Allowed((0,), {"cart": TableChanges(added=[{"item": "a"}, {"item": "a"}])})],
+    )
+    state = {"cart": TableChanges(added=[{"item": item} for item in items])}
+    found, _ = oracle.judge(StateRead(state, [HttpAnswer(200)]))
+    assert (found.differences if found else []) == subjects
 
 
 def conductor_accepting(*subjects: str) -> TrialConductor:
