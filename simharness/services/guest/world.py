@@ -610,12 +610,24 @@ class World:
 
     def _wait_for_services(self) -> None:
         """Wait until the faults are over and all services are ready again."""
-        sleep(call(GetFaultTimeLeft(), int) / NS_PER_S + 0.001)
+        self._wait_for_end_of_faults()
         self._wait_until_ready(self._system.by_peer)
 
-    def _wait_for_recovery(self) -> None:
-        self._wait_for_services()
-        self._wait_for_replacements()
+    def _wait_for_end_of_faults(self) -> None:
+        sleep(call(GetFaultTimeLeft(), int) / NS_PER_S + 0.001)
+
+    def _wait_for_recovery(self) -> dict[str, Exception]:
+        """Wait for every service, even after one has failed. Return the errors of those that are not ready, by name."""
+        self._wait_for_end_of_faults()
+        errors: dict[str, Exception] = {}
+        for name in self._system.services:
+            try:
+                self._wait_until_ready(self._system.peers(name))
+            except ServiceNotReadyError as error:
+                errors[name] = error
+        if not errors:
+            self._wait_for_replacements()
+        return errors
 
     def _wait_for_replacements(self) -> None:
         """Give the services time to replace long-lived threads or tasks that an outage has killed."""

@@ -140,6 +140,34 @@ def test_accepted_findings_no_longer_fail(bank: Path, handler: str) -> None:
     )
 
 
+_TWO_SERVICES = """
+from urllib.request import urlopen
+import simharness as sim
+
+def is_monitor_ready(_peer):
+    return urlopen("http://web/nothing", b"").close() is None
+
+web = sim.service("python bank.py", ready=80, setup="python bank.py migrate")
+monitor = sim.service("sleep 100000", ready=is_monitor_ready, faults=False)
+
+@sim.test(sim.system(web=web, monitor=monitor))
+def test_lock(world):
+    with world.check_consistency(races=False, settle_seconds=1):
+        urlopen("http://web/stale_lock", b"").close()
+"""
+
+
+@pytest.mark.nightly
+def test_an_accepted_unready_service_does_not_hide_another(bank: Path) -> None:
+    bank.joinpath("two.py").write_text(_TWO_SERVICES)
+    entry = '[[accepted]]\ntest = "test_lock"\nrequests = "POST /stale_lock under a fault"\n'
+    bank.joinpath("two.accepted.toml").write_text(f'{entry}error = "ServiceNotReadyError of web"')
+    record, text = search(bank, "test_lock", "-x", module="two.py")
+    (failure,) = record["failures"]
+    subjects = [difference["subject"] for difference in failure["finding"]["differences"]]
+    assert subjects == ["ServiceNotReadyError of monitor, web"], text
+
+
 @pytest.mark.nightly
 def test_one_example_is_not_a_pass(bank: Path) -> None:
     record, text = search(bank, "test_sqlite[row_lock]", "--sim-examples=1")

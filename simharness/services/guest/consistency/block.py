@@ -94,7 +94,7 @@ class ConsistencyBlock:
         options: The checked arguments of `World.check_consistency`.
         observe: The user's function, if any.
         allow_faults: Opens a fault block for the given peers.
-        wait_for_recovery: Waits until all services are ready again.
+        wait_for_recovery: Waits until all services are ready again, and returns the error of each that is not.
         check_claims: Raises if an event has occurred that `world.never` forbids.
     """
 
@@ -105,7 +105,7 @@ class ConsistencyBlock:
         observe: Callable[[], object] | None,
         allow_faults: Callable[[list[str]], None],
         *,
-        wait_for_recovery: Callable[[], None],
+        wait_for_recovery: Callable[[], dict[str, Exception]],
         check_claims: Callable[[], None],
     ) -> None:
         self._system = system
@@ -198,7 +198,9 @@ class ConsistencyBlock:
         self._check_claims()  # an accepted error may end the run at any of the steps below
         record(STATE_COMPARED, accepted=reply.accepted)
         if script.pacing is Pacing.RETRYING:  # the state may be right although a service never came back
-            self._wait_for_recovery()
+            if errors := self._wait_for_recovery():
+                self._add_unready_services(errors)
+                return
             if reply.stuck_request:
                 signature = f"{reply.stuck_request} under a fault: every retry fails"
                 self._add_finding(signature, f"{signature}, although the state is right")
@@ -208,6 +210,13 @@ class ConsistencyBlock:
 
     def _add_finding(self, signature: str, message: str) -> None:
         Failures.of_process.add_finding(signature, AssertionError(message).with_traceback(self._traceback))
+
+    def _add_unready_services(self, errors: dict[str, Exception]) -> None:
+        """Record one error that names all the services, so that accepting it cannot hide another service."""
+        error_class = type(next(iter(errors.values())))
+        error = error_class("\n".join(map(str, errors.values())))
+        signature = f"{error_class.__name__} of {', '.join(sorted(errors))}"
+        Failures.of_process.add_finding(signature, error.with_traceback(self._traceback))
 
     def _observe_with_retries(self) -> object:
         """Call `observe`. Its client may reuse a connection that the server has closed since the last call."""
