@@ -66,8 +66,9 @@ class HistoryFile:
             return
         content = self._read()
         seed = str(options.seed)
-        content.starts.pop(seed, None)  # a repeat becomes the newest
-        content.starts[seed] = options.history
+        # A repeat becomes the newest. The search of a known failure may have had this seed without resuming.
+        earlier_start = content.starts.pop(seed, History())
+        content.starts[seed] = options.history or earlier_start
         kept_starts = dict(list(content.starts.items())[-_KEPT_STARTS:])
         try:
             write_file(self._path, msgspec.json.encode(_Content(content.latest.after(log), kept_starts)))

@@ -206,3 +206,15 @@ def test_a_damaged_history_is_replaced_with_a_note(tmp_path: Path, content: byte
     note = "the history test.json cannot be read, so the search began at the top of its list"
     assert run_session(path, options, "a") == ([], [note])
     assert run_session(path, Options(seed=2, random_seed=2), "b") == (["a"], [])
+
+
+def test_a_known_failure_without_a_history_keeps_the_start_of_its_seed(tmp_path: Path) -> None:
+    """Such a failure comes from a session that had the seed, but not `--sim-resume`."""
+    path = tmp_path / "test.json"
+    run_session(path, Options(seed=1, random_seed=1), "a")
+    run_session(path, Options(seed=2, random_seed=2), "b")
+    options = Options(seed=3, random_seed=3)
+    file = HistoryFile(path, options, [])
+    file.start_of(options)
+    file.add(replace(options, seed=2), SearchLog(turns={"a": True}))
+    assert run_session(path, Options(seed=2, random_seed=4, repeats_resumed=True), "c") == (["a"], [])
