@@ -11,6 +11,8 @@ A planner reads a `History` and fills in a `SearchLog`. `history_file.py` keeps 
 """
 
 import hashlib
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -54,6 +56,16 @@ class SearchLog:
     """The entries of its list, by key, without their turns."""
     turns: dict[str, bool] = field(default_factory=dict)
     """For each entry that had its turn: whether it was tried."""
+
+    @contextmanager
+    def undoing_turns_on_error(self) -> Iterator[None]:
+        """Enclose the judging of an example. If Ctrl-C prevents its verdict, the next search must not skip it."""
+        turns_before = self.turns.copy()
+        try:
+            yield
+        except BaseException:
+            self.turns = turns_before
+            raise
 
 
 class History(msgspec.Struct, frozen=True):
