@@ -83,3 +83,42 @@ def test_a_skipped_request_without_an_effect_is_still_inconclusive(tmp_path: Pat
     second = run_pytest(tmp_path, "--sim-jobs=1", "--sim-examples=3")
     assert "POST /urgent, which answered 204, never succeeded" in second.stdout, second.stdout
     assert second.returncode == 1
+
+
+_COUNT = """sql(f"UPDATE ticket SET {column} = ?", ticket[column] + 1)"""
+_COUNT_SAFELY = """sql(f"UPDATE ticket SET {column} = {column} + 1")"""
+_EXAMPLES_AS_SECONDS = """
+from simharness.pytest_plugin.progress import TerminalObserver
+
+def stopwatch(self, seconds):
+    return lambda: self._session.stats("test_tickets").counts.examples >= seconds
+
+TerminalObserver.stopwatch = stopwatch
+"""
+_INTERRUPT_DIAGNOSIS = """
+from simharness.search import distinct_failures
+
+def diagnose(failure, kinds):
+    raise KeyboardInterrupt
+
+distinct_failures.diagnose = diagnose
+"""
+
+
+def test_a_finding_fails_until_all_its_differences_are_fixed(tmp_path: Path) -> None:
+    project(tmp_path, app=_APP.format(save=_COUNT), test_x=_TEST, conftest=_EXAMPLES_AS_SECONDS)
+    first = run_pytest(tmp_path, "--sim-jobs=1", "--sim-seconds=3", "--hypothesis-seed=0")
+    assert "ticket.closed" in first.stdout, first.stdout
+
+    project(tmp_path, app=_APP.format(save=f"{_COUNT_SAFELY} if column == 'held' else {_COUNT}"))
+    second = run_pytest(tmp_path, "--sim-jobs=1", "--sim-seconds=3")  # the replay takes one of them
+    assert (second.returncode, "ticket.closed" in second.stdout) == (1, True), second.stdout
+
+
+def test_a_trial_keeps_its_turn_if_ctrl_c_prevents_its_verdict(tmp_path: Path) -> None:
+    save = f"""{_COUNT} if column == "held" else {_SAVE_ONE}"""
+    project(tmp_path, app=_APP.format(save=save), test_x=_TEST, conftest=_INTERRUPT_DIAGNOSIS)
+    assert run_pytest(tmp_path, "--sim-jobs=1").returncode == pytest.ExitCode.INTERRUPTED
+    tmp_path.joinpath("conftest.py").unlink()
+    second = run_pytest(tmp_path, "--sim-jobs=1", "--sim-examples=3")
+    assert "Lost update of ticket" in second.stdout, second.stdout
