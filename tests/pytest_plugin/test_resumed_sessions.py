@@ -111,7 +111,7 @@ def test_a_finding_fails_until_all_its_differences_are_fixed(tmp_path: Path) -> 
     assert "ticket.closed" in first.stdout, first.stdout
 
     project(tmp_path, app=_APP.format(save=f"{_COUNT_SAFELY} if column == 'held' else {_COUNT}"))
-    second = run_pytest(tmp_path, "--sim-jobs=1", "--sim-seconds=3")  # the replay takes one of them
+    second = run_pytest(tmp_path, "--sim-jobs=1", "--sim-seconds=2")
     assert (second.returncode, "ticket.closed" in second.stdout) == (1, True), second.stdout
 
 
