@@ -11,6 +11,8 @@ A planner reads a `History` and fills in a `SearchLog`. `history_file.py` keeps 
 """
 
 import hashlib
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -59,6 +61,16 @@ class SearchLog:
 
     That trial loses its turn. Otherwise, every later search of this length would get stuck on it too.
     """
+
+    @contextmanager
+    def undoing_turns_on_error(self) -> Iterator[None]:
+        """Enclose the judging of an example. If Ctrl-C prevents its verdict, the next search must not skip it."""
+        turns_before = self.turns.copy()
+        try:
+            yield
+        except BaseException:
+            self.turns = turns_before
+            raise
 
 
 class History(msgspec.Struct, frozen=True):
