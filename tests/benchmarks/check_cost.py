@@ -99,11 +99,11 @@ class Runner:
             with suppress(subprocess.TimeoutExpired):
                 process.wait(_MEMORY_PERIOD_SECONDS)
 
-        result_file = self._folder / "check.json"
-        result = json.loads(result_file.read_text("utf-8")) if result_file.exists() else {"judged_s": []}
+        log = self._folder / "check.log"
+        if "Ran all " not in log.read_text("utf-8"):
+            sys.exit(f"the check has not finished. See {log}")
+        result = json.loads(self._folder.joinpath("check.json").read_text("utf-8"))
         trial_ends = result["judged_s"][1:]  # the first example is the baseline
-        if not trial_ends:
-            sys.exit(f"no trial has run. See {self._folder / 'check.log'}")
         return Cost(len(trial_ends), len(result["failures"]), result["processor_s"], trial_ends[0], peak_kib // 1_024)
 
     def _start_pytest(self, step: str, *options: str) -> subprocess.Popen[bytes]:

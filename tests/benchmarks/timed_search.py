@@ -90,7 +90,8 @@ class Timing:
         def failed(failure) -> None:
             report(failure)
             self.reports_s.append(self.clock() - self.found_s)
-            self.failures.append((failure.discovery.examples, failure.kind))
+            discovery = getattr(failure, "discovery", failure)  # until version 0.3, the failure had these fields
+            self.failures.append((discovery.examples, failure.kind))
 
         observer.searching, observer.found, observer.failed = searching, found, failed
 
