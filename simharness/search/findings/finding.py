@@ -3,7 +3,6 @@
 Grouping rests on a guess, so a finding keeps the exact differences and the lines to fix of all its trials.
 """
 
-import re
 from collections.abc import Hashable
 from dataclasses import dataclass, field
 from typing import Final
@@ -15,8 +14,6 @@ from simharness.simulator.process_formats.consistency import Difference
 from simharness.simulator.process_formats.origins import CodeLine
 from simharness.simulator.scenario.scenario import trial_of
 
-_ROW_COUNT: Final = re.compile(r" \(\d+\)$")
-"""The end of a subject such as `extra rows in orders (2)`."""
 _ORDER_OF_ANOMALIES: Final = (
     Anomaly.LOST_UPDATE,
     Anomaly.CHECK_THEN_INSERT,
@@ -84,8 +81,11 @@ def _group_key(failure: Failure) -> Hashable:
         return cause.anomaly, cause.table, cause.line_to_fix
     if cause.anomaly is not None and cause.table:
         return cause.anomaly, cause.table, cause.request
-    has_wrong_rows = failure.inconsistency is not None and bool(failure.inconsistency.serial)
-    if has_wrong_rows or failure.inconsistency is None:
-        subjects = frozenset(_ROW_COUNT.sub("", difference.subject) for difference in failure.differences)
-        return _is_race(failure), subjects
+    errors = frozenset(difference.subject for difference in failure.differences if difference.is_error)
+    if failure.inconsistency is None:
+        return _is_race(failure), errors
+    if failure.inconsistency.serial:
+        # Unlike the exact differences, these subjects do not count the rows.
+        wrong_rows = failure.inconsistency.serial[0].rows
+        return _is_race(failure), errors, frozenset(subject for row in wrong_rows for subject in row.subjects)
     return frozenset(failure.differences)  # `status 500` says nothing about other requests
