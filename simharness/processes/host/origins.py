@@ -4,11 +4,11 @@ The origins of network traffic are not events, so they change neither a run's di
 checks see. They travel beside a packet's bytes, where `protocols/connections.py` finds them.
 """
 
-import linecache
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from pathlib import PurePosixPath
 
+from simharness.processes.host.source_statements import statement_at
 from simharness.processes.net import segments
 from simharness.processes.protocols.marked_wire import MarkedWire
 from simharness.processes.shared.process_protocol import OriginMark, RawOrigin
@@ -51,7 +51,7 @@ class Origins:
 
 @lru_cache(maxsize=4096)
 def _code_line(file: str, line: int, function: str, project: tuple[str, ...]) -> CodeLine:
-    source = printable(linecache.getline(file, line).strip())
+    source = printable(statement_at(file, line))
     return CodeLine(_short_path(file, project), line, function.rpartition("<locals>.")[2], source)
 
 

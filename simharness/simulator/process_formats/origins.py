@@ -14,7 +14,7 @@ class CodeLine(msgspec.Struct, frozen=True):
     line: int
     function: str
     source: str = ""
-    """The line's code, without its indentation."""
+    """The statement at that line, without its indentation and line breaks."""
 
     def __str__(self) -> str:
         """Return the place, as in `tickets/views.py:48`."""
