@@ -1,6 +1,7 @@
 """Estimate how long a search and its list will still take, for the progress line."""
 
-from typing import Final
+from collections import deque
+from typing import Final, NamedTuple
 
 from simharness.search.coverage.fault_list import EntryStatus, FaultList
 from simharness.search.result import SearchResult
@@ -11,10 +12,16 @@ _MAX_MINUTES: Final = 120
 """Longer times are shown in the next larger unit."""
 
 
+class _Sample(NamedTuple):
+    at_s: float
+    examples: int
+
+
 class Pace:
     """The speed of one search loop. Call `describe_time_left` after its examples.
 
-    The speed is measured from the first such call, because the first example includes the setup.
+    The speed is measured over the latest half of the examples. Early examples are several times
+    slower, because they include the setup, the serial runs and most reports.
 
     Args:
         limit_s: The value of `--sim-seconds`.
@@ -24,8 +31,7 @@ class Pace:
     def __init__(self, limit_s: int | None, stats: SearchResult) -> None:
         self._deadline_s = real_seconds() + limit_s if limit_s else None
         self._examples_before = stats.counts.examples
-        self._first_s: float | None = None
-        self._first_examples = 0
+        self._samples: deque[_Sample] = deque()
 
     def examples(self, stats: SearchResult) -> int:
         """Return the number of examples in this loop."""
@@ -35,12 +41,13 @@ class Pace:
         """Return a phrase such as `about 40 s left, 12 min for the list`, or nothing before there is an estimate."""
         now_s = real_seconds()
         examples = self.examples(stats)
-        if self._first_s is None:
-            self._first_s = now_s
-            self._first_examples = examples
-        if examples <= self._first_examples:
+        self._samples.append(_Sample(now_s, examples))
+        while len(self._samples) > 1 and self._samples[1].examples <= examples // 2:
+            self._samples.popleft()
+        oldest = self._samples[0]
+        if examples <= oldest.examples:
             return ""
-        example_s = (now_s - self._first_s) / (examples - self._first_examples)
+        example_s = (now_s - oldest.at_s) / (examples - oldest.examples)
 
         search_s = None
         if self._deadline_s is not None:
@@ -50,12 +57,11 @@ class Pace:
         list_s = _examples_to_finish(stats.fault_list) * example_s
 
         has_trials = stats.fault_list.consistency is not None
-        bound = "at least" if has_trials else "about"  # a trial can list further trials
         if search_s is None or (has_trials and list_s < search_s):  # the search ends with its list
-            return f"{bound} {_format_duration(list_s)} left" if list_s else ""
+            return f"about {_format_duration(list_s)} left" if list_s else ""
         text = f"about {_format_duration(search_s)} left"
         if list_s:
-            text += f", {bound} {_format_duration(list_s)} for the list"
+            text += f", about {_format_duration(list_s)} for the list"
         return text
 
 

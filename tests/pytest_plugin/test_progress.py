@@ -94,8 +94,8 @@ def test_the_line_of_pytest_comes_back(tmp_path: Path, monkeypatch: pytest.Monke
         ("property", 600, None, "4 examples; about 2 min left"),
         ("faults", None, 10, "4 of 10 examples, 2 of 302 faults; about 12 s left, about 20 min for the list"),
         ("faults", None, None, "4 examples, 2 of 302 faults; about 20 min left"),
-        ("trials", None, 10, "3 of 33 trials, 0 failed; about 12 s left, at least 60 s for the list"),
-        ("trials", None, 100, "3 of 33 trials, 0 failed; at least 60 s left"),
+        ("trials", None, 10, "3 of 33 trials, 0 failed; about 12 s left, about 60 s for the list"),
+        ("trials", None, 100, "3 of 33 trials, 0 failed; about 60 s left"),
     ],
 )
 def test_the_time_left_is_shown(
@@ -125,6 +125,18 @@ def test_the_time_left_is_shown(
         observer.searching("p", max_examples, stats)
     assert "left" not in shown[0]
     assert shown[-1] == f"p: {expected}"
+
+
+def test_slow_first_examples_leave_the_estimate(monkeypatch: pytest.MonkeyPatch) -> None:
+    now = [0]
+    monkeypatch.setattr(pace, "real_seconds", lambda: now[0])
+    stats = SearchResult()
+    search_pace = pace.Pace(None, stats)
+    for seconds in [20] * 10 + [1] * 10:
+        now[0] += seconds
+        stats.counts.examples += 1
+        estimate = search_pace.describe_time_left(50, stats)
+    assert estimate == "about 30 s left"
 
 
 def worker_config(place: Path) -> Any:
