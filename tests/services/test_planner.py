@@ -235,6 +235,14 @@ def test_recovery_gets_a_second_fault_and_the_file_repeats_both() -> None:
 
 
 @pytest.mark.slow
+def test_a_single_fault_needs_the_recovery_time_too() -> None:
+    """The worker is silent for five seconds before it retries, so an idle system has not necessarily recovered."""
+    _, failure = search_of(planned.counts_its_job_once, examples=3)
+    assert "counted twice" in failure.headline
+    assert len(failure.scenario.triggered) == 1
+
+
+@pytest.mark.slow
 def test_a_peer_gets_one_stop_signal() -> None:
     """The requests of a shutdown are recovery sites, so they would get a second one."""
     listed, failure = search_of(planned.stops_gracefully)

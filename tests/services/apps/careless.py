@@ -29,6 +29,14 @@ def sends_two_datagrams():
             time.sleep(0.001)
 
 
+def retries_late():
+    try:
+        ask("store", "COUNT")
+    except OSError:
+        time.sleep(5)
+        ask("store", "COUNT")
+
+
 def ignores_sigterm():
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
     run_module(ask.__module__, run_name="__main__")

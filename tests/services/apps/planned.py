@@ -112,3 +112,10 @@ def gets_both_datagrams(world):
 def ends_its_block_at_once(world):
     with world.faults(linger_seconds=0):
         ask("store", "READ")
+
+
+@sim.test(sim.system(store=_SERVER, worker=_careless("retries_late", after="store")))
+def counts_its_job_once(world):
+    with world.faults(sim.fault.ConnectionReset):
+        time.sleep(1)
+    assert ask("store", "READ") <= 1, "counted twice"
