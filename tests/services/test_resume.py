@@ -55,6 +55,7 @@ def test_short_searches_finish_a_fault_list_and_begin_again() -> None:
     tried = [tried_indexes(fault_list) for fault_list in lists]
     assert set().union(*tried[:10]) == set(range(20))
     assert tried[10] == tried[0]
+    assert fault_coverage(lists[2]).lines()[1].endswith("That leaves 14 for the next searches.")
     assert fault_coverage(lists[9]).lines() == [
         "3 examples. Tried 2 of 20 single faults in one run, and 2 of 10 writes at least once.",
         "Earlier searches tried 18 more, perhaps with other code.",

@@ -54,12 +54,17 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     consistency: ConsistencyCoverage | None = None
     tried_earlier: int = 0
     """The faults or trials that only earlier searches have tried."""
+    never_tried: int = 0
+    """The known faults or trials that this search has not reached, and that no earlier search has tried."""
 
     def lines(self, option: str = "--sim-all-faults") -> list[str]:
         """Return the summary. `option` is the command-line option to suggest for trying more faults."""
         headline, *details = self.consistency.lines(option) if self.consistency else self._fault_lines(option)
         if self.tried_earlier:
-            details.insert(0, f"Earlier searches tried {self.tried_earlier} more, perhaps with other code.")
+            earlier = f"Earlier searches tried {self.tried_earlier} more, perhaps with other code."
+            if self.never_tried:
+                earlier += f" That leaves {self.never_tried} for the next searches."
+            details.insert(0, earlier)
         return [headline, *details]
 
     def _fault_lines(self, option: str) -> list[str]:
@@ -144,6 +149,7 @@ def fault_coverage(fault_list: FaultList) -> FaultCoverage:
         processes=fault_list.processes,
         consistency=fault_list.consistency.coverage() if fault_list.consistency else None,
         tried_earlier=fault_list.history.count_tried_only_earlier(fault_list.log),
+        never_tried=fault_list.history.count_never_tried(fault_list.log),
     )
 
 

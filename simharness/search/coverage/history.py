@@ -109,6 +109,14 @@ class History(msgspec.Struct, frozen=True):
 
     def count_tried_only_earlier(self, log: SearchLog) -> int:
         """Count the entries of a search's list, and their descendants, that only earlier searches have tried."""
+        return sum(entry.was_tried for entry in self._left_out_by(log))
+
+    def count_never_tried(self, log: SearchLog) -> int:
+        """Count the known entries that a search has not reached, and that no earlier search has tried either."""
+        return sum(not entry.was_tried for entry in self._left_out_by(log))
+
+    def _left_out_by(self, log: SearchLog) -> list[PastEntry]:
+        """Return the entries of a search's list, and their descendants, that had no turn in that search."""
         entries = self._merged_with(log)
         children: dict[str, list[str]] = {}
         for entry in entries.values():
@@ -117,7 +125,7 @@ class History(msgspec.Struct, frozen=True):
         keys = list(log.listed)
         for key in keys:  # the list grows meanwhile
             keys += children.pop(key, [])
-        return sum(entries[key].was_tried for key in keys if key not in log.turns)
+        return [entries[key] for key in keys if key not in log.turns]
 
     def _merged_with(self, log: SearchLog) -> dict[str, PastEntry]:
         """Return the entries with those that a search has listed. Drop those that their parent no longer lists."""

@@ -103,7 +103,7 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
                 f"For the rest, use {option}."
             )
         sections = {
-            "Untried": _join_truncated(self.untried),
+            "Untried in this search": _join_truncated(self.untried),
             "Partly tried": _join_truncated(self.unfinished),
             "Masked": ", ".join(f"{table} ({', '.join(paths)})" for table, paths in self.masks.items()),
             "Ignored": ", ".join(self.ignored),

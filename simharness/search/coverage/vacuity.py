@@ -97,8 +97,8 @@ _FEW_EXAMPLES: Final = 10
 """With fewer examples, ineffective faults are blamed on the short search rather than on the test."""
 _NO_EXAMPLE: Final = "no example was judged. `phases` of Hypothesis' loaded profile must have `Phase.generate`"
 _NO_TIME: Final = (
-    "the search was too short: no example finished without being rejected by `assume`. "
-    "Nothing failed, but that is not a Pass. Raise --sim-seconds"
+    "the search was too short: no example finished with a verdict. "
+    "Nothing failed, but that is not a Pass. Raise --sim-seconds, which includes the start of any services"
 )
 _TOO_SHORT: Final = (
     "the search was too short for any fault to have an effect: {}. Nothing failed, but that is not a Pass. "
