@@ -105,6 +105,8 @@ def parts() -> dict[str, str]:
     """Return the Markdown of each generated part, by its name."""
     parsers, entries = commands(), [*read_entries().values()]
     overview = {f"[`{name}`](#{name.replace(' ', '-')})": parser.description for name, parser in parsers.items()}
+    # The short library tests have no figures, so their rows would only repeat the table of findings.
+    analyses = [entry for entry in entries if entry.folder.name != "libraries"]
     return {
         "commands": _table("command", overview),
         **{name: f"## {name}\n\n{_command(parser)}" for name, parser in parsers.items()},
@@ -113,7 +115,7 @@ def parts() -> dict[str, str]:
         "partly supported calls": _calls_with_notes(Support.PARTLY),
         "refused calls": _calls_with_notes(Support.REFUSED),
         "other calls": _names(CALL_NUMBERS.keys() - CALLS.keys()),
-        "systems": table_of_entries(entries, ROOT / "docs/systems"),
+        "systems": table_of_entries(analyses, ROOT / "docs/systems"),
         "blind analyses": table_of_blind_analyses(entries, ROOT / "docs/systems"),
         "findings": table_of_findings(entries, ROOT / "docs/systems"),
     }
