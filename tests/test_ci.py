@@ -81,7 +81,10 @@ def test_a_script_names_commands_that_exist(script: Path) -> None:
 
 def test_the_workflows_call_each_script() -> None:
     called = {name for path in WORKFLOWS for name in re.findall(r"run: \.ci/(\w+)", path.read_text("utf-8"))}
-    assert called == {"run", "docs", "package", "nightly", "arm64"}
+    nightly = ROOT.joinpath(".github/workflows/nightly.yml").read_text("utf-8")
+    assert 'run: .ci/"$LANE" "$JOB"' in nightly
+    called.update(re.search(r"options: \[(.*)\]", nightly)[1].split(", "))
+    assert called == {"run", "docs", "package", "nightly", "on_demand", "arm64"}
     assert called <= {script.name for script in SCRIPTS}
 
 
@@ -111,13 +114,36 @@ def test_packages_are_installed_as_root_or_through_sudo(
     assert (done.returncode, "chromium" in done.stdout + done.stderr) == (0 if callers else 1, True)
 
 
+def play_all_jobs(root: Path, script: str) -> Played:
+    """Play a whole lane, and check that each command parses and each test path exists."""
+    lane = Played(root, script)
+    assert lane.outcome.returncode == 0, lane.outcome.stderr
+    assert lane.outcome.stdout.endswith("== all good\n")
+    for words in lane.of("simharness"):
+        build_parser(words).parse_args(words)
+    for words in lane.of("pytest"):
+        paths = [word.partition("::")[0] for word in words if word.startswith(("tests/", "properties/", "examples/"))]
+        assert {ROOT.joinpath(path).exists() for path in paths} == {True}, words
+    return lane
+
+
+def selected_markers(lane: Played) -> set[str]:
+    return {words[words.index("-m") + 1] for words in lane.of("pytest") if "-m" in words}
+
+
 @pytest.mark.slow
-def test_a_night_runs_commands_that_exist(tmp_path: Path) -> None:
-    """From end to end, each command parses, slow tests run too, and both shapes, every planted bug and every Python are tried."""
-    night = Played(tmp_path, "nightly")
-    assert night.outcome.returncode == 0, night.outcome.stderr
-    assert night.outcome.stdout.endswith("== all good\n")
-    asked = [build_parser(words).parse_args(words) for words in night.of("simharness")]
+def test_a_night_runs_the_long_tests_and_every_python(tmp_path: Path) -> None:
+    night = play_all_jobs(tmp_path, "nightly")
+    assert selected_markers(night) == {"", "nightly"}
+    for version in VERSIONS:
+        assert version == "3.11" or f"Python {version}" in night.outcome.stdout
+        assert ["-m", "venv", "--clear", f"{tmp_path}/.venv-ci/{version}"] in night.of(f"python{version}")
+
+
+@pytest.mark.slow
+def test_the_on_demand_jobs_cover_every_seed_bug_and_preset(tmp_path: Path) -> None:
+    lane = play_all_jobs(tmp_path, "on_demand")
+    asked = [build_parser(words).parse_args(words) for words in lane.of("simharness")]
     sweeps = [args for args in asked if args.command == "sweep"]
     covered = [(args.target, args.seeds, args.option) for args in sweeps if args.fail_unreached and args.twice]
     assert covered == [("supervisor", f"{first}..{first + 12_500}", []) for first in range(0, 50_000, 12_500)]
@@ -126,28 +152,36 @@ def test_a_night_runs_commands_that_exist(tmp_path: Path) -> None:
         line.split()[0] for line in planted.splitlines()
     }
     for job, parts in {"readers": READERS, "presets": presets.NAMES, "snapshots": snapshots.SYSTEMS}.items():
-        assert re.findall(rf"== {job}-(\w+):", night.outcome.stdout) == [*parts]
-    for words in night.of("pytest"):
-        paths = [word.partition("::")[0] for word in words if word.startswith(("tests/", "properties/", "examples/"))]
-        assert {ROOT.joinpath(path).exists() for path in paths} == {True}, words
+        assert re.findall(rf"== {job}-(\w+):", lane.outcome.stdout) == [*parts]
     assert "training" in [args.target for args in sweeps]
-    named = [words[words.index("-m") + 1] for words in night.of("pytest") if "-m" in words]
-    assert set(named) == {"", "nightly"}
-    assert ["lowest-direct" in words for words in night.of("uv")] == [True, True]
-    assert night.of("without_systems")
-    for version in VERSIONS:
-        assert version == "3.11" or f"Python {version}" in night.outcome.stdout
-        assert ["-m", "venv", "--clear", f"{tmp_path}/.venv-ci/{version}"] in night.of(f"python{version}")
+    assert selected_markers(lane) == {""}
+    assert ["lowest-direct" in words for words in lane.of("uv")] == [True, True]
+    assert lane.of("without_systems")
 
 
-def test_a_night_goes_on_after_another_digest(tmp_path: Path) -> None:
+def list_steps(script: str, *names: str) -> list[str]:
+    output = subprocess.check_output([ROOT / ".ci" / script, "--list", *names], text=True)
+    return [line.split()[0] for line in output.splitlines()]
+
+
+def test_a_night_has_about_twenty_jobs() -> None:
+    """Benchmarks and the long checks of finished parts belong in `.ci/on_demand`."""
+    assert len(list_steps("nightly")) <= 25
+
+
+def test_names_narrow_the_list() -> None:
+    """The workflow builds its matrix this way."""
+    assert list_steps("on_demand", "oldest", "torch") == ["oldest-core", "oldest-programs", "torch"]
+
+
+def test_a_lane_goes_on_after_another_digest(tmp_path: Path) -> None:
     """The step ends at once and names the cause. The next step runs at the asked size, in the same environment."""
-    night = Played(tmp_path, "nightly", "--percent", "1", "hash_seeds", "training", wrong="4242")
-    assert night.outcome.returncode == 1
-    assert "PYTHONHASHSEED=4242 changes what a run does" in night.outcome.stderr
-    assert night.outcome.stdout.endswith("== failed: hash_seeds\n")
-    assert night.of("simharness")[3:] == [["sweep", "training", "--seeds", "0..5"]]
-    assert len(night.of("pip")) == 1
+    lane = Played(tmp_path, "on_demand", "--percent", "1", "hash_seeds", "training", wrong="4242")
+    assert lane.outcome.returncode == 1
+    assert "PYTHONHASHSEED=4242 changes what a run does" in lane.outcome.stderr
+    assert lane.outcome.stdout.endswith("== failed: hash_seeds\n")
+    assert lane.of("simharness")[3:] == [["sweep", "training", "--seeds", "0..5"]]
+    assert len(lane.of("pip")) == 1
 
 
 @pytest.mark.parametrize(
@@ -161,7 +195,7 @@ def test_a_job_ends_with_its_result(wrong: str, code: int, result: str, tmp_path
 
 
 def test_a_name_selects_its_parts_which_cover_all_tests(tmp_path: Path) -> None:
-    core, programs = Played(tmp_path, "nightly", "--percent", "1", "oldest").of("pytest")
+    core, programs = Played(tmp_path, "on_demand", "--percent", "1", "oldest").of("pytest")
     assert core[2:] == [*(f"--ignore={path}" for path in programs[2:]), "tests/"]
 
 
@@ -177,7 +211,7 @@ def test_an_unknown_step_is_refused_before_any_step_runs(tmp_path: Path) -> None
     assert "lnit: no such step" in run.outcome.stderr
 
 
-@pytest.mark.parametrize("script", ["run", "nightly"])
+@pytest.mark.parametrize("script", ["run", "nightly", "on_demand"])
 def test_each_step_is_listed(script: str, tmp_path: Path) -> None:
     """A full run would leave out a function that is not declared as a step."""
     listed = [line.split()[0] for line in Played(tmp_path, script, "--list").outcome.stdout.splitlines()]

@@ -1,8 +1,19 @@
 name: nightly
+run-name: ${{ inputs.lane || 'nightly' }} ${{ inputs.jobs }}
 on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+    inputs:
+      lane:
+        description: The script in .ci
+        type: choice
+        options: [nightly, on_demand]
+      jobs:
+        description: Job names, separated by spaces (empty for all)
+        type: string
+env:
+  LANE: ${{ inputs.lane || 'nightly' }}
 permissions:
   contents: read
 jobs:
@@ -17,7 +28,11 @@ jobs:
           persist-credentials: false
       - id: list
         shell: bash # with pipefail
-        run: .ci/nightly --list | jq -Rnr '"jobs=" + ([inputs | split(" ")[0]] | tojson)' >>"$GITHUB_OUTPUT"
+        env:
+          JOBS: ${{ inputs.jobs }}
+        run: |
+          read -ra names <<<"$JOBS"
+          .ci/"$LANE" --list "${names[@]}" | jq -Rnr '"jobs=" + ([inputs | split(" ")[0]] | tojson)' >>"$GITHUB_OUTPUT"
   job:
     needs: list
     name: ${{ matrix.job }}
@@ -47,7 +62,7 @@ jobs:
           restore-keys: known-${{ matrix.job }}-
       - run: sudo sysctl kernel.perf_event_paranoid=2 # the benchmarks measure CPU time with perf events
       - run: mkdir -p .simharness/known
-      - run: .ci/nightly "$JOB"
+      - run: .ci/"$LANE" "$JOB"
       - uses: actions/cache/save@v4
         if: always()
         with:

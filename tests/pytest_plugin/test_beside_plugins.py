@@ -1,6 +1,6 @@
 """Each way to write a test gives the same verdict, and the same run, beside the most used plugins of pytest.
 
-`PYTHON_WITH_PLUGINS` names the interpreter of an environment with the extra `plugins`. `.ci/nightly plugins` makes one.
+`PYTHON_WITH_PLUGINS` names the interpreter of an environment with the extra `plugins`. `.ci/nightly packages` makes one.
 """
 
 import json

@@ -37,7 +37,7 @@ def test_a_module_gets_conftest_files_but_no_hooks(tmp_path: Path) -> None:
     assert not list(tmp_path.rglob("*.toml"))
 
 
-@pytest.mark.skipif(not PYTHON_WITH_PLUGINS, reason="needs pytest-django; see `.ci/nightly plugins`")
+@pytest.mark.skipif(not PYTHON_WITH_PLUGINS, reason="needs pytest-django; see `.ci/nightly packages`")
 def test_a_module_imports_the_models_of_django(tmp_path: Path) -> None:
     files = {
         "pytest.ini": "[pytest]\npythonpath = .\nDJANGO_SETTINGS_MODULE = settings",

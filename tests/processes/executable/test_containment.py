@@ -177,7 +177,7 @@ HOLDER = "ipcmk -M 12345 -S 2; echo >/dev/shm/f; mkfifo /tmp/p; setsid cat /tmp/
 
 
 def test_kills_leave_nothing() -> None:
-    """No process, descriptor, shared memory or file stays. `.ci/nightly` raises the number of kills."""
+    """No process, descriptor, shared memory or file stays. `.ci/on_demand kills` raises the number of kills."""
 
     def left_after(kills: int) -> list[int]:
         faults = [

@@ -1,4 +1,4 @@
-"""The table of outage errors agrees with real clients and servers. `.ci/nightly outage_errors` installs them."""
+"""The table of outage errors agrees with real clients and servers. `.ci/nightly protocols` installs them."""
 
 import pkgutil
 import subprocess

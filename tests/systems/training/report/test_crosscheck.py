@@ -1,4 +1,4 @@
-"""Our kernel against what PyTorch's DistributedDataParallel gave (data/ddp.json; the nightly lane records it anew)."""
+"""Our kernel against what PyTorch's DistributedDataParallel gave (data/ddp.json; `.ci/on_demand torch` checks it)."""
 
 from functools import cache
 from pathlib import Path
