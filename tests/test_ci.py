@@ -11,6 +11,7 @@ from typing import Final
 
 import pytest
 
+from properties.real.entries import read_entries
 from simharness.cli.main import build_parser
 from tests.benchmarks import presets, snapshots
 from tests.documents import ROOT, block
@@ -167,6 +168,11 @@ def list_steps(script: str, *names: str) -> list[str]:
 def test_a_night_has_about_twenty_jobs() -> None:
     """Benchmarks and the long checks of finished parts belong in `.ci/on_demand`."""
     assert len(list_steps("nightly")) <= 25
+
+
+def test_each_entry_with_an_accepted_file_has_a_nightly_job() -> None:
+    needed = {f"all_patches-{name}" for name, entry in read_entries().items() if entry.tests_with_accepted_file()}
+    assert needed <= set(list_steps("nightly"))
 
 
 def test_names_narrow_the_list() -> None:

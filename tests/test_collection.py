@@ -77,6 +77,15 @@ def test_a_saved_file_expects_one_failure(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", FOLDERS)
+def test_an_accepted_file_belongs_to_a_test(name: str) -> None:
+    """`--all-patches` would ignore a file with another name."""
+    tests = [test for entry in entries_of(name) for test in entry.tests_with_accepted_file()]
+    modules = {COLLECTION / name / test.partition("::")[0] for test in tests}
+    accepted_files = {file for file in files_of(name) if file.name.endswith(".accepted.toml")}
+    assert accepted_files == {module.with_suffix(".accepted.toml") for module in modules}
+
+
+@pytest.mark.parametrize("name", FOLDERS)
 def test_the_files_work_in_any_clone(name: str) -> None:
     """They parse, name no directory of one machine, and link to files that exist."""
     assert COLLECTION.joinpath(name, "README.md").exists()
@@ -174,8 +183,8 @@ def installed(toy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.setattr(command, "read_entries", lambda: read_entries(toy.parent))
     shared = environments.Environment(Path(sys.prefix))
 
-    def environment(name, dependencies, patch=None, *, python):
-        return environments._build(name, [], patch, shared, python)
+    def environment(name, dependencies, patches=(), *, python):
+        return environments._build(name, [], patches, shared, python)
 
     monkeypatch.setattr(command, "environment", environment)
 
@@ -231,3 +240,39 @@ def test_a_patched_file_must_pass(toy: Path, tmp_path: Path, scenario: str, code
     toy.joinpath("findings/lost/fix.patch").write_text("--- /dev/null\n+++ b/fixed.py\n@@ -0,0 +1 @@\n+pass\n")
     assert command.main(["--fixed"]) == code
     assert len([*tmp_path.glob("environments/toy-lost-patched/lib/*/site-packages/fixed.py")]) == 1
+
+
+NEEDS_BOTH_PATCHES = """
+import fixed, pytest
+
+def test_toy(pytestconfig):
+    assert fixed.PATCHES == 2
+    assert pytestconfig.getoption("--sim-all-faults")
+    assert pytestconfig.getoption("--hypothesis-seed") == "1"
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("installed")
+@pytest.mark.parametrize(("last_line", "code"), [("pass", 0), ("assert False", 1), ("pytest.xfail()", 1)])
+def test_the_complete_check_must_pass_with_all_patches(toy: Path, last_line: str, code: int) -> None:
+    """The patches apply in alphabetical order, although the entry lists `early` last."""
+    finding = '[[tool.collection.findings]]\nname = "early"\nsummary = ""\nstatus = "new"\n'
+    toy.joinpath("pyproject.toml").write_text(ENTRY + finding)
+    patches = {
+        "early": "--- /dev/null\n+++ b/fixed.py\n@@ -0,0 +1 @@\n+PATCHES = 1\n",
+        "lost": "--- a/fixed.py\n+++ b/fixed.py\n@@ -1 +1 @@\n-PATCHES = 1\n+PATCHES = 2\n",
+    }
+    for name, patch in patches.items():
+        toy.joinpath("findings", name).mkdir(exist_ok=True)
+        toy.joinpath("findings", name, "fix.patch").write_text(patch)
+    toy.joinpath("test_toy.py").write_text(f"{NEEDS_BOTH_PATCHES}    {last_line}\n")
+    toy.joinpath("test_toy.accepted.toml").touch()
+    assert command.main(["--all-patches"]) == code
+
+
+@pytest.mark.usefixtures("installed")
+def test_an_entry_without_an_accepted_file_fails_only_if_named(capsys: pytest.CaptureFixture[str]) -> None:
+    assert command.main(["--all-patches"]) == 0
+    assert command.main(["--all-patches", "toy"]) == 1
+    assert "no test has an .accepted.toml file" in capsys.readouterr().out

@@ -60,7 +60,9 @@ def check_fixes(entry: Entry) -> int:
     """Check that each `fix.patch` and each fixed release removes its bug. Return the number of fixes."""
     patches = entry.files("fix.patch")
     for patch in patches:
-        venv = environment(f"{entry.name}-{patch.parent.name}-patched", entry.dependencies, patch, python=entry.python)
+        venv = environment(
+            f"{entry.name}-{patch.parent.name}-patched", entry.dependencies, [patch], python=entry.python
+        )
         venv.run("fixed", "python", "-m", "simharness", "run", patch.with_name("scenario.toml"), cwd=entry.folder)
     fixed_upstream = [finding for finding in entry.findings if finding.fixed_in]
     for finding in fixed_upstream:
@@ -68,6 +70,16 @@ def check_fixes(entry: Entry) -> int:
         venv = environment(f"{entry.name}-{finding.name}-fixed", finding.fixed_in, python=entry.python)
         run_pytest(venv, "fixed", entry, *entry.tests, must_pass=True)
     return len(patches) + len(fixed_upstream)
+
+
+def check_all_patches(entry: Entry) -> int:
+    """Check that with all patches applied, a complete check has only accepted findings. Return the number of tests."""
+    tests = entry.tests_with_accepted_file()
+    if not tests:
+        raise CommandFailedError("all-patches: no test has an .accepted.toml file beside it")
+    patches = sorted(entry.files("fix.patch"))
+    venv = environment(f"{entry.name}-all-patches", entry.dependencies, patches, python=entry.python)
+    return run_pytest(venv, "all-patches", entry, *tests, "--sim-all-faults", "--hypothesis-seed=1", must_pass=True)
 
 
 def select_entries(names: Sequence[str]) -> list[Entry]:
@@ -90,6 +102,7 @@ def main(arguments: Sequence[str]) -> int:
         ("--search", search, "run the tests, until each single fault was tried"),
         ("--confirm", confirm, "run each confirm.py, on real servers"),
         ("--fixed", check_fixes, "check each fix.patch and each fixed release"),
+        ("--all-patches", check_all_patches, "apply all patches, and run each test that has an accepted file in full"),
     ):
         modes.add_argument(option, dest="action", action="store_const", const=action, default=replay, help=help_text)
     modes.add_argument("--table", action="store_true", help="print the table of the entries")
@@ -102,6 +115,8 @@ def main(arguments: Sequence[str]) -> int:
     if options.table:
         sys.stdout.write(f"{table_of_entries(entries, Path.cwd())}\n")
         return 0
+    if options.action is check_all_patches and not options.names:
+        entries = [entry for entry in entries if entry.tests_with_accepted_file()]
     exit_code = 0
     for entry in entries:
         try:

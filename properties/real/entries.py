@@ -102,6 +102,14 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """Return the files of the findings whose names match a glob pattern."""
         return [file for finding in self.findings for file in sorted(self.file(finding, "").glob(pattern))]
 
+    def tests_with_accepted_file(self) -> list[str]:
+        """Return the items of `tests` whose module has a file of accepted findings beside it."""
+        return [
+            test
+            for test in self.tests
+            if self.folder.joinpath(test.partition("::")[0]).with_suffix(".accepted.toml").exists()
+        ]
+
     def test_sources(self) -> list[str]:
         """Return the source of each file in `tests`."""
         files = dict.fromkeys(test.partition("::")[0] for test in self.tests)

@@ -49,33 +49,35 @@ class Environment(NamedTuple):
             raise CommandFailedError(f"{step}: exit code {exit_code}, see {log}")
 
 
-def environment(name: str, dependencies: Sequence[str], patch: Path | None = None, *, python: str = "") -> Environment:
+def environment(
+    name: str, dependencies: Sequence[str], patches: Sequence[Path] = (), *, python: str = ""
+) -> Environment:
     """Return an environment with this checkout of simharness and `dependencies`, building it if necessary.
 
-    `patch` is applied to the installed packages. `python` defaults to the running interpreter. All
+    `patches` are applied in order to the installed packages. `python` defaults to the running interpreter. All
     environments of an interpreter share one copy of pip and of simharness's dependencies, which
     saves 70 MB each.
 
     Raises:
-        CommandFailedError: If a package cannot be installed, or the patch does not apply.
+        CommandFailedError: If a package cannot be installed, or a patch does not apply.
     """
     harness_dependencies = tomllib.loads(ROOT.joinpath("pyproject.toml").read_text("utf-8"))["project"]["dependencies"]
     shared_name = f"simharness-{python}" if python else "simharness"
     shared = _build(shared_name, [*harness_dependencies, "--editable", str(ROOT)], python=python)
-    return _build(name, dependencies, patch, shared, python)
+    return _build(name, dependencies, patches, shared, python)
 
 
 def _build(
     name: str,
     dependencies: Sequence[str],
-    patch: Path | None = None,
+    patches: Sequence[Path] = (),
     shared: Environment | None = None,
     python: str = "",
 ) -> Environment:
     """Build an environment unless it is up to date. It can also import the packages of `shared`, via a .pth file."""
     venv = Environment(ENVIRONMENTS / name)
-    patch_content = patch.read_bytes() if patch else None
-    recipe = repr((str(venv.directory), python or sys.version, list(dependencies), patch_content))
+    patch_contents = [patch.read_bytes() for patch in patches]
+    recipe = repr((str(venv.directory), python or sys.version, list(dependencies), patch_contents))
     recipe_file = venv.directory / "recipe"
     if recipe_file.exists() and recipe_file.read_text("utf-8") == recipe:
         return venv
@@ -88,7 +90,7 @@ def _build(
         venv.packages.joinpath("simharness.pth").write_text(f"{shared.packages}\n{ROOT}\n", "utf-8")
     if dependencies:
         venv.run("pip", "python", "-m", "pip", "install", *dependencies)
-    if patch:
+    for patch in patches:
         venv.run("patch", "patch", "--force", "--strip=1", f"--input={patch}", cwd=venv.packages)
     recipe_file.write_text(recipe, "utf-8")  # last, so that an interrupted installation is not reused
     return venv
