@@ -3,10 +3,12 @@
 import re
 import subprocess
 import sys
+from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import httpx
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.real_servers import HOST, concurrently, free_port, postgres, serve
 
 ROUNDS = 10

@@ -1,7 +1,9 @@
 """Two requests label the same word, in a project that forbids overlapping spans. One must be refused."""
 
 import sys
+from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.doccano.servers import create, create_project, doccano
 from properties.real.real_servers import concurrently
 

@@ -4,9 +4,11 @@ import os
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from redis import Redis
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.doccano.servers import create_project, doccano
 
 

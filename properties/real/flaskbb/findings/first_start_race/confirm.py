@@ -2,8 +2,10 @@
 
 import sys
 import time
+from pathlib import Path
 from tempfile import NamedTemporaryFile
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.flaskbb.forum import Forum, install
 
 with install() as (start, database), database.cursor() as cursor, NamedTemporaryFile("r") as log:

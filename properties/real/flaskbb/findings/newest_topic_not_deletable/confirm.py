@@ -1,7 +1,9 @@
 """An administrator deletes an older topic, and then the topic with the forum's newest post."""
 
 import sys
+from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.flaskbb.forum import Forum, install
 
 with install() as (start, database), start() as (url, _), database.cursor() as cursor:

@@ -3,9 +3,11 @@
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import psycopg
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.helpdesk.servers import helpdesk, open_ticket
 
 

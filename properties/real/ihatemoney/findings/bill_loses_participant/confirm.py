@@ -4,9 +4,11 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from pathlib import Path
 
 import psycopg2
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.ihatemoney.real_app import ihatemoney
 
 

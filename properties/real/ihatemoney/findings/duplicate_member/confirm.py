@@ -2,7 +2,9 @@
 
 import sys
 from functools import partial
+from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.ihatemoney.real_app import ihatemoney
 from properties.real.real_servers import concurrently
 

@@ -2,10 +2,12 @@
 
 import sys
 import time
+from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import httpx
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.real_servers import concurrently, free_port, postgres, serve
 
 ROUNDS = 30

@@ -7,11 +7,13 @@ Needs `mongod` on PATH.
 import socket
 import sys
 from contextlib import suppress
+from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Event, Thread
 
 import pymongo
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.real_servers import HOST, free_port, serve
 
 PORT = free_port()

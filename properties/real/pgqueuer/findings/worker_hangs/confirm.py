@@ -14,6 +14,7 @@ import asyncpg
 from pgqueuer import PgQueuer, Queries
 from pgqueuer.db import AsyncpgDriver
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.real_servers import HOST, postgres, serve
 
 COMMAND = "-m pgqueuer run confirm:create_worker --shutdown-on-listener-failure --dequeue-timeout=2"

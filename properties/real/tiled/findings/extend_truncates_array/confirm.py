@@ -1,7 +1,9 @@
 """Two clients extend one array at different offsets. If both succeed, it must have the values of both."""
 
 import sys
+from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.real_servers import concurrently, serially
 from properties.real.tiled.real_catalog import ARRAY, catalog
 

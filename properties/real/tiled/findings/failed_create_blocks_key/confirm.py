@@ -2,9 +2,11 @@
 
 import asyncio
 import sys
+from pathlib import Path
 
 import asyncpg
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.tiled.real_catalog import ARRAY, catalog
 
 

@@ -2,7 +2,9 @@
 
 import sys
 import time
+from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.real_servers import concurrently, serially
 from properties.real.tiled.real_catalog import ARRAY, catalog
 

@@ -1,7 +1,9 @@
 """Submit the move or the deletion of a page twice. Its sibling must still be served."""
 
 import sys
+from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[5]))
 from properties.real.real_servers import concurrently, serially
 from properties.real.wagtail.real_site import wagtail
 
