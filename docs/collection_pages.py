@@ -45,7 +45,7 @@ def _rewrite_links(text: str, page: Path) -> str:
 def copy_pages(_app: Sphinx) -> None:
     """Copy each system's README and bug reports, marked as orphans because they are not in the sidebar."""
     shutil.rmtree(_COPIES, ignore_errors=True)
-    for page in (*_COLLECTION.glob("*/README.md"), *_COLLECTION.glob("*/findings/*/*.md")):
+    for page in (_COLLECTION / "README.md", *_COLLECTION.glob("*/README.md"), *_COLLECTION.glob("*/findings/*/*.md")):
         copy = _site_path(page)
         copy.parent.mkdir(parents=True, exist_ok=True)
         copy.write_text(f"---\norphan: true\n---\n{_rewrite_links(page.read_text('utf-8'), page)}", "utf-8")
