@@ -48,7 +48,8 @@ def test_the_failure_is_real() -> None:
             cwd=entry.folder,
         )
     shown, printed = block(README, "real", "failure").text, packages.directory.joinpath("readme.log").read_text("utf-8")
-    assert " ".join(shown.split()) in " ".join(printed.split())
+    shown_lines = shown.splitlines()
+    assert [line for line in printed.splitlines() if line in shown_lines] == shown_lines
 
 
 def description(root: Path, **more: object) -> str:
