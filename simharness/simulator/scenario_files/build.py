@@ -35,6 +35,7 @@ from simharness.simulator.scenario.mutations import (
     RelayPeerConnDown,
     Stall,
     Triggered,
+    as_table,
     resolve_targets,
 )
 from simharness.simulator.scenario.scenario import (
@@ -63,6 +64,7 @@ from simharness.simulator.scenario_files.schema import (
     split_overrides,
 )
 from simharness.simulator.scenario_files.service_test_table import complete_test_peer, read_test
+from simharness.simulator.scenario_files.source_files import SourceFile
 from simharness.support.errors import InputError
 
 Reconfigure = Callable[[str, Mapping[str, Any]], Mapping[str, Any]]
@@ -485,20 +487,55 @@ def _read_assertions(document: Document, names: DeclaredIds, duration_ns: int | 
             cls = code
         if cls is None:
             continue
-        try:
-            spec = spec_of(cls)
-        except TypeError as error:
-            complain("kind", f"{error}; a parameter is an int, a str, a bool or a tuple[str, ...]")
+        assertion = _read_assertion(cls, entry, names, duration_ns, complain)
+        if assertion is not None:
+            yield assertion
+
+
+def _read_assertion(
+    cls: type[Assertion], entry: dict[str, Any], names: DeclaredIds, duration_ns: int | None, complain: Complain
+) -> Assertion | None:
+    """Report the mistakes in an entry, and return its assertion unless a field is invalid."""
+    try:
+        spec = spec_of(cls)
+    except TypeError as error:
+        complain("kind", f"{error}; a parameter is an int, a str, a bool or a tuple[str, ...]")
+        return None
+    values, valid = read(spec, entry, complain)
+    del values["kind"]
+    _check_instant(values, duration_ns, complain)
+    _check_window(values, duration_ns, complain)
+    names.check_references(values, complain)
+    for field, rule in cls.parameter_errors(values, complete=valid):
+        complain(field, rule)
+    return cls(**values) if valid else None
+
+
+def validate_assertions(scenario: Scenario) -> None:
+    """Apply the rules for a file's assertions to a scenario that was built in Python.
+
+    Times after the end of the run are allowed, so that a caller can run only the start of a scenario.
+
+    Raises:
+        ScenarioError: With every mistake found.
+    """
+    document = Document(scenario.name)
+    ids = {
+        "peers": [{"id": peer.id} for peer in scenario.peers],
+        "relays": [{"id": relay.id} for relay in scenario.relays],
+    }
+    document.add_file(SourceFile(name=scenario.name, real="", content=b"", table=ids))
+    names = DeclaredIds(document)
+
+    def complain(index: int, field: str, rule: str) -> None:
+        document.complain(scenario.name, f"assertions[{index}].{field}", rule)
+
+    for index, assertion in enumerate(scenario.assertions):
+        if assertion.__struct_config__.tag is None:  # a reference to a user's code, which has no schema
             continue
-        values, valid = read(spec, entry, complain)
-        del values["kind"]
-        _check_instant(values, duration_ns, complain)
-        _check_window(values, duration_ns, complain)
-        names.check_references(values, complain)
-        for field, rule in cls.parameter_errors(values, complete=valid):
-            complain(field, rule)
-        if valid:
-            yield cls(**values)
+        entry = {key: list(value) if isinstance(value, tuple) else value for key, value in as_table(assertion).items()}
+        _read_assertion(type(assertion), entry, names, None, partial(complain, index))
+    document.refuse_if_wrong()
 
 
 # --- rules between the fields of one mutation or assertion -------------------------------------------------------------
