@@ -121,6 +121,23 @@ def test_a_member_without_transitions_is_named(assertion):
 
 
 @pytest.mark.parametrize(
+    ("state_at_b", "states_at_c", "expected"),
+    [
+        ("Dead", [], "Inconclusive: c has restarted"),
+        ("Dead", ["Alive"], "Fail: c holds a Alive"),
+        ("Dead", ["Dead"], "Pass"),
+        ("Dead", ["Alive", "Unknown"], "Pass"),
+        ("Alive", [], "Fail: b holds a Alive"),
+    ],
+)
+def test_a_restart_does_not_detect_a_death(state_at_b, states_at_c, expected):
+    run = joined().kill(10, "a").kill(12, "c").resurrect(13, "c").holds(20, "b", "a", state_at_b)
+    for at_ns, state in enumerate(states_at_c, start=30):
+        run.holds(at_ns, "c", "a", state)
+    assert judged(DETECTED, run).startswith(expected)
+
+
+@pytest.mark.parametrize(
     ("assertion", "missing"),
     [
         *((assertion, "SwimTransition") for assertion in (ALIVE_AT, CONVERGES, DETECTED, RESURRECTS)),

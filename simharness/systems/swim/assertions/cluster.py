@@ -213,6 +213,10 @@ class Views:
         """Return whether `observer` is up and its whole view is known."""
         return self.status.is_up(observer) and observer in self._view_evidence
 
+    def has_reported(self, reporter: str, subject: str) -> bool:
+        """Return whether `reporter` has recorded a transition about `subject` since it was last rebuilt."""
+        return subject in self._beliefs.get(reporter, {})
+
     def evidence_of(self, observer: str) -> EvidenceRef:
         """Return the latest record of a complete view."""
         return self._view_evidence[observer]

@@ -124,7 +124,7 @@ class _EventuallyChecker(Checker):
 
     The handlers update the views, and `on_passed` checks them once their instant is over. At the
     deadline the checker fails with the last counterexample, or is Inconclusive if it never had the
-    views of all live observers.
+    views of all live observers. `describe_unproven` can withhold a Pass, but does not prevent a Fail.
     """
 
     def __init__(self, after_ns: int, within_ns: int, observers: Iterable[str], cluster: Cluster) -> None:
@@ -177,13 +177,14 @@ class _EventuallyChecker(Checker):
         missing_input = self.describe_missing(live)
         if at_ns in self._pending_checks_ns and not missing_input:
             self._last_counterexample = self.find_counterexample(live)
-            if self._last_counterexample is None:
+            if self._last_counterexample is None and not self.describe_unproven(live):
                 self.conclude("Pass", *(self.views.evidence_of(observer) for observer in live))
         self._pending_checks_ns.discard(at_ns)
 
         if at_ns == self._deadline_ns and self.outcome is None:
             if self._last_counterexample is None:
-                self.inconclusive(missing_input or "no instant in the window has the views of all live observers")
+                reason = missing_input or self.describe_unproven(live)
+                self.inconclusive(reason or "no instant in the window has the views of all live observers")
             else:
                 self.note = self._last_counterexample.note
                 self.conclude("Fail", *self._last_counterexample.evidence)
@@ -199,6 +200,11 @@ class _EventuallyChecker(Checker):
         for observer in observers:
             if not self.views.is_complete(observer):
                 return self.views.describe_missing(observer)
+        return ""
+
+    def describe_unproven(self, observers: list[str]) -> str:
+        """Say why views without a counterexample still do not prove the condition, or return "" if they do."""
+        del observers
         return ""
 
     def belief(self, observer: str, subject: str) -> Belief:
@@ -281,6 +287,13 @@ class _PeerDetectedDeadWithinChecker(_EventuallyChecker):
             if observer in self._reporters and observer not in self._reported_the_peer:
                 return f"{observer} recorded no `{TRANSITION}` event about {self._peer}"
         return super().describe_missing(observers)
+
+    def describe_unproven(self, observers: list[str]) -> str:
+        """Name a reporter that lost its entry in a restart. It has forgotten the peer, not detected its death."""
+        for observer in observers:
+            if observer in self._reporters and not self.views.has_reported(observer, self._peer):
+                return f"{observer} has restarted, and has recorded no `{TRANSITION}` event about {self._peer} since"
+        return ""
 
     def find_counterexample(self, observers: list[str]) -> _Counterexample | None:
         """Return the first belief that the peer is not Dead."""
