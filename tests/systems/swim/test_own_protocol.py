@@ -9,6 +9,7 @@ import simharness as sim
 from simharness.search.coverage.vacuity import missed_goals
 from simharness.simulator.checks.evaluation import StreamingEvaluator
 from simharness.systems.swim import assertions as swim
+from simharness.systems.swim.assertions.accusations import NoNewAccusation
 from tests.simulator.checks import support
 from tests.stateful.running import explore
 
@@ -135,6 +136,23 @@ def test_a_restart_does_not_detect_a_death(state_at_b, states_at_c, expected):
     for at_ns, state in enumerate(states_at_c, start=30):
         run.holds(at_ns, "c", "a", state)
     assert judged(DETECTED, run).startswith(expected)
+
+
+@pytest.mark.parametrize(
+    ("states", "expected"),
+    [
+        (["Dead", "Suspect", "Dead"], "Fail: b moves a from Dead to Suspect"),
+        (["Unknown", "Suspect"], "Fail: b moves a from Unknown to Suspect"),
+        (["Alive", "Dead"], "Fail: b moves a from Alive to Dead"),
+        (["Suspect", "Dead", "Unknown"], "Pass"),
+        (["Dead", "Alive"], "Pass"),
+    ],
+)
+def test_an_old_suspicion_may_end_but_not_return(states, expected):
+    run = joined().holds(5, "b", "a", "Suspect")
+    for at_ns, state in enumerate(states, start=20):
+        run.holds(at_ns, "b", "a", state)
+    assert judged(NoNewAccusation(peers=MEMBERS, **WINDOW), run).startswith(expected)
 
 
 @pytest.mark.parametrize(

@@ -1,17 +1,18 @@
 """The assertion `no_new_accusation`, which detects a flap from transitions alone.
 
-An observer *accuses* a peer when it moves the peer from Alive to any other state. Use this assertion
-for a window without faults or loss. Every probe must succeed there, so probe events are not needed.
+An observer *accuses* a peer when it moves the peer from Alive to any other state, or from any other
+state to Suspect. Use this assertion for a window without faults or loss. Every probe must succeed
+there, so probe events are not needed.
 """
 
 from simharness import Scenario
 from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion, SnapshotView, Subscription
 from simharness.systems.swim.assertions.cluster import Cluster, Views
-from simharness.systems.swim.assertions.events import ALIVE
+from simharness.systems.swim.assertions.events import ALIVE, SUSPECT, UNKNOWN
 
 
 class NoNewAccusation(SafetyAssertion, frozen=True, kw_only=True, tag="no_new_accusation"):
-    """The cluster does not flap: in the window, none of `peers` moves another from Alive to any other state.
+    """The cluster does not flap: in the window, none of `peers` moves another out of Alive or into Suspect.
 
     Unlike `AllAliveThroughout`, this accepts a peer that stays Dead. The verdict is Inconclusive if
     a view is unknown at the end of the window, or if no peer holds another Alive.
@@ -53,11 +54,14 @@ class _NoNewAccusationChecker(Checker):
         assert host is not None
         subject = str(event.get("peer"))
         # A reporter may omit `from`. For a bundled peer, a snapshot of this instant may already show the new state.
-        was_alive = self._holds_alive(host, subject) if host in self._views.reporters else event.get("from") == ALIVE
+        old_state = self._state(host, subject) if host in self._views.reporters else event.get("from")
+        new_state = event.get("to")
         self._views.on_transition(at_ns, host, event, key)
-        is_accusation = subject in self._peers and was_alive and event.get("to") != ALIVE
+        if subject == host or subject not in self._peers or new_state == old_state:
+            return
+        is_accusation = old_state == ALIVE or new_state == SUSPECT
         if is_accusation and self._start_ns <= at_ns <= self._end_ns and self.outcome is None:
-            self.note = f"{host} moves {subject} from Alive to {event.get('to')}"
+            self.note = f"{host} moves {subject} from {old_state} to {new_state}"
             self.conclude("Fail", EvidenceRef(at_ns, "", key))
 
     def on_passed(self, _at_ns: int) -> None:
@@ -70,5 +74,8 @@ class _NoNewAccusationChecker(Checker):
             self.inconclusive("no peer holds another Alive, so no flap was possible")
 
     def _holds_alive(self, observer: str, subject: str) -> bool:
+        return observer != subject and self._state(observer, subject) == ALIVE
+
+    def _state(self, observer: str, subject: str) -> str:
         belief = self._views.belief(observer, subject)
-        return observer != subject and belief is not None and belief.state == ALIVE
+        return UNKNOWN if belief is None else belief.state
