@@ -1,4 +1,12 @@
-"""Judge a trial by the results of its serial runs. `serial_results.py` collects those results."""
+"""Decide whether the outcome of a trial is also possible without concurrency and faults.
+
+A *trial* is either a *race* of two requests, or one request that the client retries after a fault.
+A *serial run* sends the same requests one at a time. The trial must leave the same *state* (the
+changed rows of each table) as some serial run. In a race, `answers.py` also checks the HTTP answers.
+
+A *subject* names a difference without its values, such as `orders.total`. Users can *accept* a
+subject, so that it no longer fails the trial (`accepted_file.py`).
+"""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -24,7 +32,7 @@ class Allowed(NamedTuple):
     """The state after some requests of a trial, one after the other."""
 
     order: tuple[int, ...]
-    """Indices into `Oracle.names`. Empty for the initial state."""
+    """Indices into `Oracle.names`. Empty for the initial state, and `(0, 0)` for a request with one retry."""
     state: State
     after_ms: int = 0
     """How long the serial run had taken when it read the state."""
@@ -34,29 +42,51 @@ class Verdict(NamedTuple):
     """The judgement of one read of the state."""
 
     inconsistency: Inconsistency | None
+    """None if the read has no differences, or only accepted ones."""
     accepted: list[str]
     """The entries of `Oracle.accepted` that were needed."""
 
 
+class _StateSubject(NamedTuple):
+    """The two forms of the subject of a state difference. They are equal unless rows are extra or missing."""
+
+    name: str
+    """The form in signatures and in `RowDifference.subjects`, such as `extra rows in orders`."""
+    exact: str
+    """The form that a user accepts, with the row count: `extra rows in orders (2)`."""
+
+
 @dataclass(kw_only=True)
 class Oracle:
-    """The states, answers and errors that the serial runs allow in one trial."""
+    """The states, answers and errors that the serial runs allow in one trial.
+
+    `serial_results.oracle_of` fills in the fields, which do not change afterwards. `TrialConductor`
+    then calls `judge` for each read of the state.
+    """
 
     title: str
+    """Begins the signature of each finding, such as `POST /pay twice`."""
     names: list[str]
     """The trial's requests, in the order in which it sends them."""
     fault: TrialFault | None = None
     ignore: Sequence[str] = ()
+    """The user's patterns for the tables and columns that are not compared."""
     accepted: Sequence[str] = ()
-    """The subjects of the differences that do not fail the trial."""
-    accepted_errors: Sequence[str] = ()
+    """The exact subjects of the differences that do not fail the trial."""
     response_tables: Mapping[int, str] = field(default_factory=dict)
     """For each request whose response is compared, by its index: the name of the table that holds the response."""
     allowed: list[Allowed] = field(default_factory=list)
+    """Must include a state after all requests in `names`, since only that fits every combination of answers."""
     masks: dict[Noise, None] = field(default_factory=dict)
-    errors: list[UnhandledError] = field(default_factory=list)
+    """An ordered set that says which values vary between serial runs, such as ids and times."""
     answers: SerialAnswers | None = None
     """None unless the trial is a race."""
+
+    # `judge` does not use the remaining fields. `TrialConductor` checks errors and retries against them.
+    errors: list[UnhandledError] = field(default_factory=list)
+    """The unhandled errors that also occur in a serial run, and so do not fail the trial."""
+    accepted_errors: Sequence[str] = ()
+    """The subjects of the errors that the user has accepted."""
     serves_retries: bool = False
     """Whether a repeat of the only request gets an answer below 500 without a fault. Then the last retry must get one too."""
 
@@ -75,73 +105,82 @@ class Oracle:
         `explained_failures` is the number of failed answers that are due to unhandled errors, which are judged by themselves.
         """
         results = self._compare_states(read)
-        state_subjects = list(_exact_subjects(results[0]).values())
-        answers = self.answers.differences(read.answers, explained_failures) if self.answers else []
-        answer_subjects = [difference.subject for difference in answers]
-        accepted = [subject for subject in state_subjects + answer_subjects if subject in self.accepted]
-        wrong_state = self._new_in(results[0])
-        wrong_answers = self._new(answer_subjects)
-        if not (wrong_state or wrong_answers):
+        assert results, "`allowed` lacks a state after all requests"
+        closest = results[0]
+        answer_differences = self.answers.differences(read.answers, explained_failures) if self.answers else []
+
+        exact_subjects = [subject.exact for subject in _subjects_of(closest)]
+        exact_subjects += [difference.subject for difference in answer_differences]
+        accepted = [subject for subject in exact_subjects if subject in self.accepted]
+        unaccepted = [subject for subject in exact_subjects if subject not in self.accepted]
+        if not unaccepted:
             return Verdict(None, accepted)
+
+        wrong_state = self._unaccepted_subjects(closest)
+        wrong_answers = [difference for difference in answer_differences if difference.subject in unaccepted]
+        # A wrong state says more than the answers, and usually has the same cause.
+        summary = ", ".join(subject.name for subject in wrong_state) if wrong_state else wrong_answers[0].subject
         inconsistency = Inconsistency(
             requests=self.names,
             statuses=read.statuses,
             fault=self.fault,
             serial=self._for_report(results) if wrong_state else [],
-            answers=next((difference for difference in answers if difference.subject in wrong_answers), None),
-            differences=self._new(state_subjects) + wrong_answers,
+            answers=wrong_answers[0] if wrong_answers else None,
+            differences=unaccepted,
             accepted=accepted,
-            # A wrong state says more than the answers, and usually has the same cause.
-            signature=f"{self.title}: {', '.join(wrong_state or wrong_answers[:1])}",
+            signature=f"{self.title}: {summary}",
         )
         return Verdict(inconsistency, accepted)
 
     def _compare_states(self, read: StateRead) -> list[SerialResult]:
         """Compare a read with each state that its answers allow, and put the closest match first."""
         state = self.compared_state(read, range(len(self.names)))
+        is_race = len(self.names) > 1
+        fits_answers = _fits_race if is_race else _fits_attempts
         results = []
         for allowed in self.allowed:
-            if self._fits_answers(allowed.order, read.statuses):
+            if fits_answers(allowed.order, read.statuses):
                 tolerance_seconds = _TIME_TOLERANCE_SECONDS + max(read.after_ms, allowed.after_ms) // 1_000
                 rows = differences(state, allowed.state, self.masks, tolerance_seconds)
                 results.append(SerialResult(order=list(allowed.order), rows=rows))
-        return sorted(results, key=lambda result: (len(self._new_in(result)), len(result.rows)))
-
-    def _fits_answers(self, order: tuple[int, ...], statuses: Sequence[int]) -> bool:
-        """Tell whether a trial with these statuses may have had the effect of the requests in `order`."""
-        if len(self.names) > 1:  # in a race, only a refused or failed request may have had no effect
-            return all(index in order or not is_success(status) for index, status in enumerate(statuses))
-        if len(statuses) > 1:  # a retried request must take effect, but POST does not promise idempotence
-            return 0 < len(order) <= len(statuses)
-        if not order:
-            return not is_success(statuses[0])
-        return len(order) == 1
+        return sorted(results, key=lambda result: (len(self._unaccepted_subjects(result)), len(result.rows)))
 
     def _for_report(self, results: Sequence[SerialResult]) -> list[SerialResult]:
         """Keep the closest result of each order, without the rows that are accepted."""
         by_order: dict[tuple[int, ...], SerialResult] = {}
         for result in results:
-            new_subjects = set(self._new_in(result))
-            rows = [row for row in result.rows if new_subjects.intersection(row.subjects)]
+            unaccepted_names = {subject.name for subject in self._unaccepted_subjects(result)}
+            rows = [row for row in result.rows if unaccepted_names.intersection(row.subjects)]
             by_order.setdefault(tuple(result.order), SerialResult(order=result.order, rows=rows[:_MAX_ROWS]))
         return list(by_order.values())
 
-    def _new(self, subjects: Sequence[str]) -> list[str]:
-        """Return the subjects that are not accepted."""
-        return [subject for subject in subjects if subject not in self.accepted]
-
-    def _new_in(self, result: SerialResult) -> list[str]:
-        """Return the subjects of a result's rows that are not accepted, without the numbers of rows."""
-        return [subject for subject, exact in _exact_subjects(result).items() if exact not in self.accepted]
+    def _unaccepted_subjects(self, result: SerialResult) -> list[_StateSubject]:
+        return [subject for subject in _subjects_of(result) if subject.exact not in self.accepted]
 
 
-def _exact_subjects(result: SerialResult) -> dict[str, str]:
-    """Map each subject of the rows to what a user must accept, such as `extra rows in orders (2)`."""
-    subjects = {subject: subject for row in result.rows for subject in row.subjects}
+def _fits_race(order: tuple[int, ...], statuses: Sequence[int]) -> bool:
+    """Tell whether a race may have had the effect of `order`. Every successful request must have taken effect."""
+    return all(index in order for index, status in enumerate(statuses) if is_success(status))
+
+
+def _fits_attempts(order: tuple[int, ...], statuses: Sequence[int]) -> bool:
+    """Tell whether a single request may have had the effect of `order`, given the status of each attempt."""
+    effect_count = len(order)
+    attempt_count = len(statuses)
+    if attempt_count > 1:  # a retried request must take effect, but POST does not promise idempotence
+        return 1 <= effect_count <= attempt_count
+    if effect_count == 0:
+        return not is_success(statuses[0])
+    return effect_count == 1
+
+
+def _subjects_of(result: SerialResult) -> list[_StateSubject]:
+    """Return the distinct subjects of the differing rows."""
     row_counts = Counter[str]()
     for row in result.rows:
-        if row.actual is None or row.expected is None:
-            (subject,) = row.subjects
+        if row.actual is None or row.expected is None:  # a missing or extra row
+            (name,) = row.subjects
             actual_count, expected_count = row.counts
-            row_counts[subject] += abs(actual_count - expected_count)
-    return subjects | {subject: f"{subject} ({count})" for subject, count in row_counts.items()}
+            row_counts[name] += abs(actual_count - expected_count)
+    names = dict.fromkeys(name for row in result.rows for name in row.subjects)
+    return [_StateSubject(name, f"{name} ({row_counts[name]})" if name in row_counts else name) for name in names]
