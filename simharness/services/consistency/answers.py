@@ -1,18 +1,20 @@
 """Compare the HTTP answers of a race with those of the serial orders.
 
+A *race* sends two requests at once, and a *serial order* sends one after the other. An answer is a
+*success* (below 400, `is_success`), a *refusal* (4xx), or a *failure* (5xx or no answer, `is_failure`).
+
 The answers need not be equal: correct code may tell the loser of a race to try again, with a status
 such as 409, 429 or 503. Only three things are wrong, whatever the tables contain:
 
 - The race has more successes than either serial order, as when a one-time link works twice.
-- A request gets a server error, or no answer, that it gets in neither serial order.
-- A request that only reads is refused for good, as with 404, which it is in neither serial order.
+- A request gets a failure other than 503 that it gets in neither serial order.
+- A request that only reads gets a final refusal, such as 404, that it gets in neither serial order.
 
 The body of a request that only reads is compared as a table of the state; see `response_table`.
 """
 
 import hashlib
 from collections.abc import Callable, Sequence
-from functools import partial
 from http import HTTPStatus
 from typing import Final, NamedTuple
 from urllib.parse import unquote
@@ -59,50 +61,65 @@ def response_row(answer: HttpAnswer) -> TableRow:
 
 
 class SerialAnswers(NamedTuple):
-    """The answers of both serial orders of a pair. Each list is in the order of the race."""
+    """The answers of both serial orders of a pair.
+
+    The request that a serial order sends first *leads*, and the other *follows*. Whichever leads,
+    index 0 of each `Answers` belongs to the race's first request, and index 1 to its second.
+    """
 
     first_leads: Answers
     second_leads: Answers
     settled: Sequence[Answers] = ()
-    """The same if the second request waits for the background work of the first."""
+    """The answers of each order when the follower is sent only after the leader's background work has ended."""
     readers: Sequence[int] = ()
     """The indices of the requests whose only result is their response."""
     is_repeated_delete: bool = False
     """Whether the pair is one DELETE, sent twice. That method is idempotent, so both may succeed (RFC 9110 section 9.2.2)."""
     is_follower_refused: bool = False
-    """Whether in both orders only the first request changes the state. The body may then be what tells them apart."""
+    """Whether, in both orders, the leader changes the state and the follower does not. Bodies are then
+    compared too, because the follower may be turned down with an answer such as `200 {"ok": false}`."""
 
     def differences(self, actual: Answers, explained_failures: int = 0) -> list[AnswerDifference]:
         """Return each way in which the answers of a race are impossible in a serial order.
 
-        Up to `explained_failures` failed answers are left out.
+        `explained_failures` is the number of failures to leave out, because the caller attributes them to
+        unhandled exceptions. It does not know which answers those caused, so it gives only a count.
         """
-        subjects = self._new_server_errors(actual)[explained_failures:]
+        subjects = self._unexplained_failures(actual, explained_failures)
         subjects += self._new_refusals_of_readers(actual)
         if self._has_too_many_successes(actual):
             subjects.append("too many successes")
+        actual_texts, *serial_texts = self._texts_for_report(actual)
+        return [
+            AnswerDifference(subject=subject, actual=actual_texts, serial=serial_texts)
+            for subject in dict.fromkeys(subjects)
+        ]
+
+    def _texts_for_report(self, actual: Answers) -> list[list[str]]:
+        """Format the answers of the race, and then of both orders. Show the bodies only if nothing else differs."""
         rows = (actual, self.first_leads, self.second_leads)
         texts = [[answer_text(answer) for answer in answers] for answers in rows]
-        if texts[0] in texts[1:]:  # only the bodies differ
-            texts = [[_text_with_body(answer)[:_MAX_SHOWN_CHARS] for answer in answers] for answers in rows]
-        return [
-            AnswerDifference(subject=subject, actual=texts[0], serial=texts[1:]) for subject in dict.fromkeys(subjects)
-        ]
+        actual_texts, *serial_texts = texts
+        if actual_texts in serial_texts:
+            return [[_text_with_body(answer)[:_MAX_SHOWN_CHARS] for answer in answers] for answers in rows]
+        return texts
 
     @property
     def _orders(self) -> list[Answers]:
         return [self.first_leads, self.second_leads, *self.settled]
 
-    def _new_server_errors(self, actual: Answers) -> list[str]:
-        """Return a subject for each failed answer. Missing answers come last: an exception rarely explains those."""
+    def _unexplained_failures(self, actual: Answers, explained_count: int) -> list[str]:
+        """Describe the failures that no serial order has, apart from `explained_count` of them."""
         statuses = []
         for index, answer in enumerate(actual):
             serial_statuses = [answers[index].status for answers in self._orders]
-            is_server_error = is_failure(answer.status) and answer.status != HTTPStatus.SERVICE_UNAVAILABLE
-            if is_server_error and answer.status not in serial_statuses:
+            asks_to_retry = answer.status == HTTPStatus.SERVICE_UNAVAILABLE
+            if is_failure(answer.status) and not asks_to_retry and answer.status not in serial_statuses:
                 statuses.append(answer.status)
+        # An exception rarely explains a missing answer, so drop the server errors first.
         statuses.sort(key=lambda status: status == NO_ANSWER)
-        return ["no answer" if status == NO_ANSWER else f"status {status}" for status in statuses]
+        unexplained = statuses[explained_count:]
+        return ["no answer" if status == NO_ANSWER else f"status {status}" for status in unexplained]
 
     def _new_refusals_of_readers(self, actual: Answers) -> list[str]:
         """Return a subject for each reader that gets a status such as 404, which claims a state that never exists."""
@@ -115,18 +132,26 @@ class SerialAnswers(NamedTuple):
         return subjects
 
     def _has_too_many_successes(self, actual: Answers) -> bool:
+        """Tell whether more requests succeed in the race than in any serial order.
+
+        Counting statuses below 400 is not enough. A form turns a request down with 200 or another
+        redirect, and some APIs say so only in the body. So this also counts *wins*: successes with
+        the answer that the request gets when it leads.
+        """
         if self.is_repeated_delete:
             return False
-        counters: list[Callable[[Answers], int]] = [_count_successes, partial(self._count_wins, answer_text)]
-        if self.is_follower_refused:
-            counters.append(partial(self._count_wins, _text_with_body))
-        return any(count(actual) > max(map(count, self._orders)) for count in counters)
+        if _count_successes(actual) > max(map(_count_successes, self._orders)):
+            return True
+        if self._has_too_many_wins(answer_text, actual):
+            return True
+        return self.is_follower_refused and self._has_too_many_wins(_text_with_body, actual)
+
+    def _has_too_many_wins(self, text_of: Callable[[HttpAnswer], str], actual: Answers) -> bool:
+        max_serial_wins = max(self._count_wins(text_of, answers) for answers in self._orders)
+        return self._count_wins(text_of, actual) > max_serial_wins
 
     def _count_wins(self, text_of: Callable[[HttpAnswer], str], answers: Answers) -> int:
-        """Count the requests that succeed with the answer that they get when they go first.
-
-        A status below 400 is not enough. A form reports a refusal with 200 or another redirect, and some APIs only in the body.
-        """
+        """Count the requests that succeed with the answer that they get when they lead, as compared by `text_of`."""
         when_first = (self.first_leads[0], self.second_leads[1])
         return sum(
             is_success(answer.status) and text_of(answer) == text_of(winning)
