@@ -9,7 +9,11 @@ cannot reach pytest as exceptions. They arrive as events, which are dictionaries
   `is_alone` says whether the block targets only the test function.
 
 This module also computes a run's *goals*, which guard against a search that passes without testing
-anything. Mapping a goal to False declares it, and some run of the search must then map it to True.
+anything. In the dictionary of one run, a goal is:
+
+- absent, if this run does not require it;
+- False, if this run requires it but did not reach it, so the search passes only if another run does;
+- True, if this run reached it, which settles it for the whole search.
 """
 
 from collections import defaultdict
@@ -35,13 +39,13 @@ from simharness.simulator.process_formats.service_test import (
 from simharness.simulator.run import Run
 from simharness.support.errors import ArgumentError
 
-EventsByKind = Mapping[str, list[Mapping[str, Any]]]
+EventsByKind = defaultdict[str, list[Mapping[str, Any]]]
 """The test peer's events, by kind. A kind that did not occur gives an empty list."""
 
 
 def events_of_test(run: Run) -> EventsByKind:
     """Group the test peer's events by kind."""
-    events: defaultdict[str, list[Mapping[str, Any]]] = defaultdict(list)
+    events: EventsByKind = defaultdict(list)
     for record in run.records:
         if isinstance(record, EventRecord) and record.host_id == TEST_PEER:
             events[record.event["kind"]].append(record.event)
@@ -49,7 +53,10 @@ def events_of_test(run: Run) -> EventsByKind:
 
 
 def require_same_system(test: ServiceTest, events: EventsByKind) -> EventsByKind:
-    """Raise if importing the module in the test peer gave a different system, since a run would mix the two."""
+    """Raise if importing the module in the test peer gave a different system, since a run would mix the two.
+
+    Return `events` unchanged, as the result of `Searchable.check`.
+    """
     here = test.system.outline()
     for event in events[TEST_IMPORTED]:
         there = event["system"]
@@ -64,12 +71,13 @@ def require_same_system(test: ServiceTest, events: EventsByKind) -> EventsByKind
     return events
 
 
-def repeat_rejection(name: str, event: Mapping[str, Any]) -> str:
-    """Act on a `TestRejected` event, which means that the test function ended without a verdict.
+def raise_if_test_must_stop(name: str, event: Mapping[str, Any]) -> None:
+    """Raise if a `TestRejected` event concerns the whole test. Return if it only discards one example.
 
-    A skip, xfail or exit is raised again in this process, and a mistake in the test raises
-    `ArgumentError`. If only this example is rejected, return the checker's note, which may be
-    empty.
+    A skip, xfail or exit is raised again in this process, and a mistake in the test raises `ArgumentError`.
+
+    Call `Searchable.check` on the run first. It raises for the two causes that are not handled here:
+    `OTHER_PEERS` (in `require_same_system`) and `NOT_RUN` (in `existing_tests.py`).
     """
     __tracebackhide__ = True
     cause = Rejection(event["cause"])
@@ -93,7 +101,11 @@ def repeat_rejection(name: str, event: Mapping[str, Any]) -> str:
     if cause is Rejection.OTHER_PARAMETERS:
         raise ArgumentError(name, f"must take its arguments by name: {event['reason']}")
     assert cause in (Rejection.ASSUME, Rejection.NOTHING_TO_JUDGE), "`require_same_system` has refused other peers"
-    return event["reason"] if cause is Rejection.NOTHING_TO_JUDGE else ""
+
+
+def checker_note_of(event: Mapping[str, Any]) -> str:
+    """Return why a checker had nothing to judge, or an empty string if a `TestRejected` event has another cause."""
+    return event["reason"] if Rejection(event["cause"]) is Rejection.NOTHING_TO_JUDGE else ""
 
 
 def goals_of_check(findings: CheckFindings, planned: PlannedExample) -> Goals:
@@ -105,10 +117,15 @@ def goals_of_check(findings: CheckFindings, planned: PlannedExample) -> Goals:
     goals = {Goal(GoalKind.OVERLAP, server): overlaps for server, overlaps in findings.overlaps.items()}
     goals |= {Goal(GoalKind.REQUEST, request): False for request in findings.without_effect}
     trial = planned.consistency
-    if trial is not None or not findings.trials:  # only its trials show what the requests of a baseline change
+    if trial is not None:
         goals[Goal(GoalKind.STATE)] = findings.changes_state
-    if trial is not None or findings.trials:
-        goals[Goal(GoalKind.TRIAL)] = trial is not None and (trial.is_race or trial.fault is not None)
+        goals[Goal(GoalKind.TRIAL)] = trial.is_race or trial.fault is not None
+    elif findings.trials:
+        # This example only recorded the requests. The trials that it listed will show what they change.
+        goals[Goal(GoalKind.TRIAL)] = False
+    else:
+        # No trial will follow, so this example must report whether the state changed.
+        goals[Goal(GoalKind.STATE)] = findings.changes_state
     return goals
 
 
@@ -119,6 +136,7 @@ def goals_of_faults(run: Run, events: EventsByKind, *, needs_effect: bool) -> Go
     block must suffer a fault that has an effect.
     """
     blocks = events[FAULTS_BEGAN]
+    # These goals require nothing. They tell the search's result which kinds of fault were possible.
     goals = {Goal(GoalKind.FAULT, kind): True for block in blocks for kind in block["faults"]}
     if not needs_effect:
         return goals
