@@ -1,4 +1,15 @@
-"""The engine's side of `world.check_consistency` in one run. The peer's side is `guest/consistency/block.py`."""
+"""Steer one run of `world.check_consistency` from the engine. The test peer's side is `guest/consistency/block.py`.
+
+The *block* is the test's `with` statement. A run that replays requests has these steps:
+
+1. The block begins (`BeginCheck`), and the test function sends its requests as usual.
+2. One request is *cut off*: its connection closes, and the client's error ends the block (`IsCutOff`, `EndCheck`).
+3. The test peer fetches and sends recorded requests: a *prelude* that only sets up the state
+   (`GetPrelude`), and then the *script* under test (`GetScript`).
+4. The test peer *reads* the changed rows and reports them (`ReportState`), until a reply says `is_final`.
+
+In a trial, an *oracle* says which states and errors are *allowed*, because they also occur in a serial run.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -54,7 +65,9 @@ class TrialConductor:
     """Steers the block of one run. The orchestrator passes it all packets and events, and the block's requests.
 
     Without a script, it only records the test's requests. With a script, it cuts the function off and
-    collects the reads of the state. With an oracle too, it judges each read. Call `observation` last.
+    collects the reads of the state. With an oracle too, it judges each read.
+
+    Set the fields before the run starts, and call `observation` after it ends. Only the constructor can set `cut_at`.
     """
 
     script: Script | None = None
@@ -62,13 +75,13 @@ class TrialConductor:
     """The requests to send before the script."""
     cut_at: int | None = None
     """The number of the message at which the function is cut off."""
-    reads: int = 1
-    """How often the state is read. With an oracle, this many reads in a row must be allowed."""
+    read_count: int = 1
+    """How often the state is read. With an oracle, this applies only as long as every read is allowed."""
     oracle: Oracle | None = None
     is_trial: bool = False
     """Whether the scenario asks for a trial. It must not pass without one."""
-    is_vacuous: bool = False
-    """Whether the requests of a saved trial have no effect any more, as after a failed login. That is not a fix."""
+    has_broken_request: bool = False
+    """Whether a request is refused or has no effect, as after a failed login. The trial then must not pass as fixed."""
 
     def __post_init__(self) -> None:
         self._recorder = RequestRecorder(self.cut_at)
@@ -114,24 +127,26 @@ class TrialConductor:
         seen.ignored += matching_patterns(state, seen.options.ignore)
         seen.reads.append(StateRead(without_ignored(state, seen.options.ignore), report.answers, report.after_ms))
         if self.oracle is None:
-            return StateReply(is_final=len(seen.reads) >= self.reads)
+            return StateReply(is_final=len(seen.reads) >= self.read_count)
         return self._judge_last_read(self.oracle)
 
     def _judge_last_read(self, oracle: Oracle) -> StateReply:
+        """Give the verdict, or ask for another read if background work may still change the state."""
         seen = self._seen
         inconsistency, accepted = oracle.judge(seen.last, explained_failures=self._explained_failures)
         if inconsistency is not None:
             self._allowed_in_a_row = 0
-            can_heal = bool(inconsistency.serial)  # background work may still repair the state, but not an answer
-            if can_heal and len(seen.reads) < MAX_READS:
+            has_wrong_state = bool(inconsistency.serial)
+            # Background work may still repair the state, but not an answer.
+            if has_wrong_state and len(seen.reads) < MAX_READS:
                 return StateReply(is_final=False)
             self._inconsistency = inconsistency
             return StateReply(is_final=True, inconsistency=inconsistency)
 
         self._allowed_in_a_row += 1
         was_always_allowed = self._allowed_in_a_row == len(seen.reads)
-        needed_reads = self.reads if was_always_allowed else _READS_AFTER_A_CHANGE
-        is_stuck = oracle.serves_retries and is_failure(seen.last.statuses[-1])
+        needed_reads = self.read_count if was_always_allowed else _READS_AFTER_A_CHANGE
+        is_stuck = oracle.serves_retries and is_failure(seen.last_answer.status)
         return StateReply(
             is_final=self._allowed_in_a_row >= needed_reads,
             accepted=accepted,
@@ -153,7 +168,11 @@ class TrialConductor:
         return self._accepted_error_count
 
     def review(self, peer: str, event: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return the event to record in place of this one."""
+        """Return the event to record in place of this one.
+
+        A pass that tested nothing becomes a rejection. After the cut, an error is tolerated if the cut
+        caused it, if a serial run has it too, or if the user has accepted it.
+        """
         kind = event["kind"]
         if peer == TEST_PEER and kind == STATE_COMPARED:
             self._has_compared_state = True
@@ -167,11 +186,14 @@ class TrialConductor:
             return event
         if peer != TEST_PEER:
             return self._review_service_error(event)
+        return self._review_test_error(event)
+
+    def _review_test_error(self, event: Mapping[str, Any]) -> Mapping[str, Any]:
         if self._inconsistency is not None:
             return {**event, INCONSISTENCY: msgspec.to_builtins(self._inconsistency)}
         # An error of the test peer ends the run, so accepting an earlier one would skip the comparison.
         if self._has_compared_state and self._is_accepted(event):  # as when a service never recovers
-            return self.review(peer, {"kind": TEST_RETURNED, ACCEPTED_ERROR: error_subject(event)})
+            return self.review(TEST_PEER, {"kind": TEST_RETURNED, ACCEPTED_ERROR: error_subject(event)})
         return event
 
     def _is_accepted(self, error: Mapping[str, Any]) -> bool:
@@ -191,9 +213,10 @@ class TrialConductor:
         return event
 
     def _why_untested(self) -> str:
+        """Return why a pass of this run would mean nothing, or an empty string if it counts."""
         if self.is_trial and not self._seen.reads:
             return f"the test no longer sends these requests inside `{CHECK}`"
-        if self.is_vacuous and not self._new_errors:
+        if self.has_broken_request and not self._new_errors:
             return f"these requests no longer change the state. They answered {self._seen.last.statuses}"
         return ""
 

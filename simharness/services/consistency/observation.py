@@ -21,7 +21,7 @@ class UnhandledError(NamedTuple):
 
 
 class Visit(NamedTuple):
-    """An interaction during a script."""
+    """One message, statement or file change during a script. Its *site* is the operation, such as `UPDATE orders`."""
 
     interaction: Interaction
     nth: int
@@ -86,9 +86,19 @@ class Observation:
         """The last read, which has all answers."""
         return self.reads[-1]
 
+    @property
+    def first_answer(self) -> HttpAnswer:
+        """The answer to the script's first request."""
+        return self.first.answers[0]
+
+    @property
+    def last_answer(self) -> HttpAnswer:
+        """The answer to the script's last request."""
+        return self.last.answers[-1]
+
     def is_background(self, visit: Visit) -> bool:
         """Tell whether a visit comes after the answer to the first request."""
-        return visit.after_ms > self.first.answers[0].after_ms
+        return visit.after_ms > self.first_answer.after_ms
 
 
 def visits_in(records: Sequence[Record]) -> Iterator[Visit]:

@@ -21,11 +21,18 @@ from simharness.simulator.process_formats.consistency import ConsistencyTrial
 from simharness.support.run_context.recording import current_recording
 from simharness.support.run_context.source_watch import current_watch
 
-RunName = tuple[Order, Pacing] | int | ConsistencyTrial | None
+
+class OverlapProbe(NamedTuple):
+    """Names the run that tests whether a server answers another request during the request at `position`."""
+
+    position: int
+
+
+RunName = tuple[Order, Pacing] | OverlapProbe | ConsistencyTrial | None
 """What a run does:
 
 - an order: these requests, one after the other
-- a position: the probe of whether that request can overlap with another
+- a probe: see `trials.can_overlap`
 - a trial: that trial, to find a saved fault again after an edit
 - None: the whole test function
 """

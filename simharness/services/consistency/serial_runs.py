@@ -4,6 +4,10 @@ Each serial run repeats the test function with the same seed up to one request, 
 recorded requests. Their ids, cookies and tokens are still valid, because the run is identical up to
 there.
 
+A request has two numbers, both counting from 1. Its *position* counts only the recorded requests.
+Its *message number* also counts polls and other protocols, and tells the conductor where to cut the
+test function off.
+
 A saved trial could store the results of its serial runs, but then no fix that changes a column would
 turn it green. So they are computed before each trial, and cached only while the sources stay the same.
 """
@@ -40,7 +44,7 @@ RunWith = Callable[[Scenario, TrialConductor], Sequence[Record]]
 """Runs a scenario, and returns its records."""
 
 _DELAYS_MS: Final = {Variation.NONE: 0, Variation.OTHER_SEED: 2_370, Variation.LATER: 61_130}
-"""They are not whole seconds, so that the phase of a polling worker differs too."""
+"""The wait before a script. The delays are not whole seconds, so that the phase of a polling worker differs too."""
 
 
 class Prepared(NamedTuple):
@@ -146,9 +150,9 @@ class SerialRuns:
             announce(f"running {names} without faults", in_each_run=True)
             conductor = self.conductor(order, variation, pacing)
             if len(order.requests) > 1:
-                conductor.reads = 2  # after the first request, and after the last
+                conductor.read_count = 2  # after the first request, and after the last
             elif variation is Variation.NONE:
-                conductor.reads = MAX_READS  # to see whether the state still changes
+                conductor.read_count = MAX_READS  # to see whether the state still changes
             return Prepared(conductor)
 
         seen = self.observe((order, pacing), prepare, variation)
@@ -162,18 +166,19 @@ class SerialRuns:
     ) -> TrialConductor:
         """Return a conductor that cuts the function off, and sends the requests of an order in its place."""
         recorded = self._recorded(variation)
-        messages = dict(enumerate(recorded, start=1))
+        message_numbers = dict(enumerate(recorded, start=1))
+        requests = dict(enumerate(recorded.values(), start=1))
         is_reseeded = variation is Variation.OTHER_SEED
         # The other seed also begins with another replica, so that a value that names the replica is masked.
-        turns = enumerate(order.requests, start=is_reseeded)
+        turns = enumerate(order.requests, start=1 if is_reseeded else 0)
         script = Script(
-            requests=[self._balanced(recorded[messages[position]], turn) for turn, position in turns],
+            requests=[self._balanced(requests[position], turn) for turn, position in turns],
             pacing=pacing,
             delay_ms=_DELAYS_MS[variation],
             shifts_sequences=is_reseeded,
         )
-        prelude = [recorded[messages[position]] for position in order.prelude]
-        return TrialConductor(script=script, prelude=prelude, cut_at=messages[order.start])
+        prelude = [requests[position] for position in order.prelude]
+        return TrialConductor(script=script, prelude=prelude, cut_at=message_numbers[order.start])
 
     def _balanced(self, request: HttpRequest, turn: int) -> HttpRequest:
         """Spread requests over the replicas, unless they name one. A lock in one process must not pass for a fix."""
@@ -184,10 +189,13 @@ class SerialRuns:
         return replace(request, peer=replicas[turn % len(replicas)])
 
     def observe(
-        self, name: RunName, prepare: Callable[[], Prepared], variation: Variation = Variation.NONE
+        self, cache_name: RunName, prepare: Callable[[], Prepared], variation: Variation = Variation.NONE
     ) -> Observation:
-        """Return the observation of a run. Call `prepare` and simulate the run only if its name is not cached."""
-        key = SerialRunKey(self._scenario_digest, name, variation)
+        """Return the observation of a run. Call `prepare` and simulate the run only if it is not cached.
+
+        `prepare` is not part of the cache key, so `cache_name` and `variation` must determine its result.
+        """
+        key = SerialRunKey(self._scenario_digest, cache_name, variation)
         observation = self._shared_cache.get_or_run(key, lambda: self._run(prepare(), variation))
         self._recorded_cache.add(key, observation)
         return observation

@@ -1,4 +1,14 @@
-"""Prepare the run of a trial: its script, its fault and its oracle."""
+"""Turn the description of a trial into what its run needs: a conductor and the faults to inject.
+
+A *trial* replays recorded requests: either two that race, or one that is retried after a fault.
+
+- A *position* identifies a request in the test's `world.check_consistency` block, counting from 1.
+- The *conductor* steers the run. Its *script* says which requests to send and when, and its *oracle*
+  compares the outcome with *serial runs*, which send the requests one at a time without faults.
+- A *site* is an operation of a service, such as `UPDATE orders`. A *visit* is one execution of it.
+- A *point* is a visit together with the fault to inject there.
+- A *hold* is the fault of a race. It pauses the first request, so that the second can overtake it.
+"""
 
 from typing import Final
 
@@ -10,10 +20,9 @@ from simharness.services.consistency.fault_points import TrialPoint, fault_point
 from simharness.services.consistency.gaps import is_working
 from simharness.services.consistency.order import Order
 from simharness.services.consistency.serial_results import oracle_of
+from simharness.services.consistency.serial_run_cache import OverlapProbe
 from simharness.services.consistency.serial_runs import Prepared, SerialRuns
-from simharness.services.shared.consistency_script import (
-    Pacing,
-)
+from simharness.services.shared.consistency_script import Pacing
 from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
 
 _HOLD_MARGIN_MS: Final = 200
@@ -21,30 +30,42 @@ _HOLD_MARGIN_MS: Final = 200
 _AFTER_HOLD_MS: Final = 5
 """The second request starts this long after the hold has begun."""
 _PROBE_HOLD_MS: Final = 2_000
+"""How long `can_overlap` holds a request."""
+_READS_AFTER_FAULT: Final = MAX_READS - 1
+"""After a fault, even a correct state is read this often, because a job may be delivered again when its
+lease expires. A state that turns wrong at the last of these reads still gets one more read to recover."""
 _MAX_MOVED_POINTS: Final = 12
 """After an edit, a replay tries this many fault points. A worker that polls may have hundreds."""
 
 
 def prepare(runs: SerialRuns, trial: ConsistencyTrial) -> Prepared:
-    """Return the conductor and the faults of a trial. If the test fails or lacks its requests, the function runs normally.
+    """Return the conductor and the faults of a trial.
 
-    The trial may come from a file that is older than the test and the application.
+    This simulates any serial runs that are not cached. The trial may come from a file that is older
+    than the code. If its point no longer exists, up to `_MAX_MOVED_POINTS` whole trials run here too.
     """
-    if runs.baseline.failure:
+    if runs.baseline.failure or not _test_has_requests(runs, trial):
+        # Without a script, the test function runs normally. `is_trial` keeps that run from passing.
         return Prepared(TrialConductor(is_trial=True))
-    position_by_name = {name: position for position, name in runs.names.items()}
-    positions = tuple([position_by_name.get(name, 0) for name in trial.names]) or trial.requests
-    if any(position not in runs.names for position in positions):
-        return Prepared(TrialConductor(is_trial=True))
-    trial = replace(trial, requests=positions)
-    return _prepare_at(runs, trial, _find_point(runs, trial))
+    if trial.names:  # editing the test shifts the positions, so names take precedence
+        position_by_name = {name: position for position, name in runs.names.items()}
+        trial = replace(trial, requests=tuple([position_by_name[name] for name in trial.names]))
+    point = None if trial.fault is None else _find_point(runs, trial, trial.fault)
+    return _prepare_at(runs, trial, point)
 
 
-def _find_point(runs: SerialRuns, trial: ConsistencyTrial) -> TrialPoint | None:
-    """Return the point of a trial's fault in the current code."""
-    saved = trial.fault
-    if saved is None:
-        return None
+def _test_has_requests(runs: SerialRuns, trial: ConsistencyTrial) -> bool:
+    """Tell whether the test still sends all the requests of a trial."""
+    if trial.names:
+        return set(trial.names).issubset(runs.names.values())
+    return set(trial.requests).issubset(runs.names.keys())
+
+
+def _find_point(runs: SerialRuns, trial: ConsistencyTrial, saved: TrialFault) -> TrialPoint | None:
+    """Return the point of a saved fault in the current code, or None if the request has no points of that kind.
+
+    If the exact point is gone, run the trial at the nearest points, and prefer the first at which it fails.
+    """
     order = Order.of_trial(trial)
     points = hold_points(runs, order) if trial.is_race else fault_points(runs, order.start, saved.kind)
     for point in points:
@@ -60,43 +81,49 @@ def _find_point(runs: SerialRuns, trial: ConsistencyTrial) -> TrialPoint | None:
 
 
 def _distance(point: TrialPoint, saved: TrialFault) -> tuple[bool, bool, int]:
-    """Prefer another visit of the same site, and then the writes."""
-    is_read = not point.visit.interaction.effect.can_write
-    if point.fault.site == saved.site:
-        return False, is_read, abs(point.fault.nth - saved.nth)
-    return True, is_read, abs(point.fault.write - saved.write)
+    """Return a sort key that prefers the saved site, then writes over reads, and then the closest visit."""
+    interaction = point.visit.interaction
+    is_read = not interaction.effect.can_write
+    is_other_site = point.fault.site != saved.site
+    # `nth` counts the visits of one site, whereas `write` counts the request's writes at all sites.
+    offset = point.fault.write - saved.write if is_other_site else point.fault.nth - saved.nth
+    return is_other_site, is_read, abs(offset)
 
 
 def _fails_at(runs: SerialRuns, trial: ConsistencyTrial, point: TrialPoint) -> bool:
-    seen = runs.observe(replace(trial, fault=point.fault), lambda: _prepare_at(runs, trial, point))
+    """Run the trial with its fault moved to `point`, and tell whether it fails."""
+    moved_trial = replace(trial, fault=point.fault)
+    seen = runs.observe(cache_name=moved_trial, prepare=lambda: _prepare_at(runs, trial, point))
     serial_errors = oracle_of(runs, trial).errors
     return bool(seen.failure) or any(error not in serial_errors for error in seen.errors)
 
 
 def _prepare_at(runs: SerialRuns, trial: ConsistencyTrial, point: TrialPoint | None) -> Prepared:
+    """Prepare a trial with the fault of `point` in place of its own. Without a point, it has no fault."""
     order = Order.of_trial(trial)
     conductor = runs.conductor(order, pacing=Pacing.OVERLAPPING if trial.is_race else Pacing.RETRYING)
     conductor.oracle = oracle_of(runs, replace(trial, fault=point.fault if point else None))
     conductor.is_trial = True
-    conductor.is_vacuous = not all(is_working(runs, position) for position in trial.requests)
+    conductor.has_broken_request = not all(is_working(runs, position) for position in trial.requests)
     if not trial.is_race:
-        conductor.reads = MAX_READS - 1  # after a fault, a job may be delivered again when its lease expires
+        conductor.read_count = _READS_AFTER_FAULT
     if point is None:
         return Prepared(conductor)
     if not trial.is_race:
         return Prepared(conductor, point.triggered(runs))
-    hold_ms = runs.serial(order.reversed()).last.answers[-1].after_ms + _HOLD_MARGIN_MS
-    return _with_hold(runs, conductor, point, hold_ms)
+    overtaking_run = runs.serial(order.reversed())
+    return _with_hold(runs, conductor, point, overtaking_run.last_answer.after_ms + _HOLD_MARGIN_MS)
 
 
 def _with_hold(runs: SerialRuns, conductor: TrialConductor, point: TrialPoint, hold_ms: int) -> Prepared:
+    """Hold the first request at `point`, and change the conductor's script to send the second during the hold."""
     assert conductor.script is not None
     conductor.script = replace(conductor.script, overlap_ms=point.visit.after_ms + _AFTER_HOLD_MS)
     return Prepared(conductor, point.triggered(runs, hold_ms))
 
 
 def can_overlap(runs: SerialRuns, position: int) -> bool:
-    """Tell whether the server answers another request during this one.
+    """Tell whether the server answers a second request, the *probe*, during the request at `position`.
 
     The probe asks for an unknown path. With a request of the test, a correct lock would look like a server with one thread.
     """
@@ -106,7 +133,7 @@ def can_overlap(runs: SerialRuns, position: int) -> bool:
         assert conductor.script is not None
         first, second = conductor.script.requests
         probe = replace(second, method="GET", data=http.as_get(second.data, "/simharness-probe"))
-        halfway_ms = runs.alone(position).first.answers[0].after_ms // 2
+        halfway_ms = runs.alone(position).first_answer.after_ms // 2
         conductor.script = replace(conductor.script, requests=[first, probe], overlap_ms=halfway_ms)
         if points := hold_points(runs, Order.of(position)):
             # The probe may pass through the same middleware, so hold the request at a write of its handler.
@@ -114,7 +141,7 @@ def can_overlap(runs: SerialRuns, position: int) -> bool:
             return _with_hold(runs, conductor, (writes or points)[0], _PROBE_HOLD_MS)
         return Prepared(conductor)
 
-    seen = runs.observe(position, prepare_probe)
+    seen = runs.observe(cache_name=OverlapProbe(position), prepare=prepare_probe)
     if not seen.reads:
         return False
     held, probed = seen.last.answers
