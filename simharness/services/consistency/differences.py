@@ -1,5 +1,9 @@
 """Compare two states, apart from their masked values.
 
+A *state* lists the rows that a run has added to and removed from each table; an update does both.
+A *mask* marks a value that varies between correct runs, such as an id (`masks.py`). `actual` is the
+state of a trial, and `expected` is the state of a serial run.
+
 Each row is first converted to its *compared form*, in which masked values look alike. A mask hides
 only what a request has written: NULL stays apart from a value, and so does a value that is left as
 it was. The rows that only one state has are then paired up, to say which columns differ.
@@ -22,7 +26,10 @@ _ABSENT: Final = object()
 
 
 class _Masked(str):
-    """The compared form of a masked value. It keeps the real value for reports."""
+    """The compared form of a masked value. It keeps the real value for reports.
+
+    Rows are compared as JSON, in which this is a placeholder string that depends only on the time group.
+    """
 
     __slots__ = ("value",)
     value: object
@@ -50,12 +57,13 @@ class _Masker:
         self._time_paths = self._paths - {mask.path for mask in masks if not mask.is_time}
         self._seen_times: defaultdict[ValuePath, set[int]] = defaultdict(set)
         self._groups: dict[tuple[ValuePath, int], int] = {}
+        """Maps a path and a time to its group, which is identified by the group's earliest time."""
 
     def group_times(self, table: str, rows: Iterable[RowChange], tolerance_seconds: int) -> None:
         """Group the masked times of a table."""
         self._seen_times.clear()
         for row in rows:
-            self.compared_row(table, row)
+            self.compared_row(table, row)  # only to collect the row's masked times in `_seen_times`
         for path, times in self._seen_times.items():
             group = previous = min(times)
             for time in sorted(times):
@@ -171,6 +179,7 @@ def _affected_rows(own: TableChanges, other: TableChanges) -> list[RowChange]:
 def _table_differences(
     table: str, key: Sequence[str], actual: list[TableRow], expected: list[TableRow]
 ) -> Iterator[RowDifference]:
+    """Pair up the differing rows by their primary `key`. Yield the pairs, and then the extra and missing rows."""
     actual_counts = Counter(map(canonical_text, actual))
     expected_counts = Counter(map(canonical_text, expected))
 

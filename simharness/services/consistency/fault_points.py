@@ -1,5 +1,8 @@
 """Find the points at which a trial can hold or disturb a request, and build the fault for one of them.
 
+A *site* is an operation of a service, such as `UPDATE orders`, and a *visit* is one execution of it.
+A *point* is a visit with a fault to inject there. A *hold* pauses a request, so that another can overtake it.
+
 The points come from the visits of a serial run. A trial is identical to that run up to its fault, so
 it reaches the same visit. This module finds every point, so that a saved trial can be replayed.
 `trial_listing.py` chooses those that a search tries.
@@ -102,7 +105,7 @@ def _background_writes(run: Observation, options: CheckOptions) -> list[Visit]:
     first_visits: dict[Site, Visit] = {}
     for visit in run.visits:
         site = visit.interaction.site
-        is_in_pause = 0 < visit.after_ms - run.first.answers[0].after_ms < options.settle_ms
+        is_in_pause = 0 < visit.after_ms - run.first_answer.after_ms < options.settle_ms
         if is_sql(site, options) and is_in_pause and visit.interaction.effect is RequestEffect.WRITE:
             first_visits.setdefault(site, visit)
     return list(first_visits.values())
@@ -111,6 +114,7 @@ def _background_writes(run: Observation, options: CheckOptions) -> list[Visit]:
 def _points(
     runs: SerialRuns, run: Observation, visits: list[Visit], kind: Disturbance, block: Mapping[str, Any]
 ) -> Iterator[TrialPoint]:
+    """Yield a point for each visit that can suffer this kind of fault. `block` says which peers faults may hit."""
     compared = set(_compared_visits(run, runs.options))
     earlier_writes = 0
     for visit in filter(compared.__contains__, visits):
@@ -119,8 +123,10 @@ def _points(
         if variant and variant in variants_at(visit.interaction, block, runs.scenario):
             fault = TrialFault(kind=kind, site=site.listed, nth=visit.nth, write=earlier_writes + 1)
             yield TrialPoint(fault, visit, variant, run)
-            earlier_writes += visit.interaction.effect.can_write
+            if visit.interaction.effect.can_write:
+                earlier_writes += 1
 
 
 def _block_of_all_peers(runs: SerialRuns, run: Observation) -> Mapping[str, Any]:
+    """Return the run's `FaultsBegan` event, changed so that faults may hit every service."""
     return {**run.block, "peers": list(runs.service_by_peer)}

@@ -31,6 +31,7 @@ _UNITS_PER_SECOND: Final = (1, 10**3, 10**6)
 """Nanoseconds are left out, because a Snowflake id has the same size and grows faster."""
 _NUMBERS: Final = Context(Emin=-400, Emax=400)
 """Refuses a token such as `1e99999999`, which would take `Fraction` minutes."""
+_ROUNDING_TOLERANCE: Final = Fraction(1, 10**6)
 
 
 class PathStep(Enum):
@@ -193,4 +194,5 @@ def increase(state: State, path: ValuePath) -> Fraction:
 def adds_up(once: State, twice: State, path: ValuePath) -> bool:
     """Tell whether a second request moves a number as far as the first, apart from rounding."""
     step = increase(once, path)
-    return abs(increase(twice, path) - 2 * step) * 10**6 < abs(step)
+    deviation = abs(increase(twice, path) - 2 * step)
+    return deviation < abs(step) * _ROUNDING_TOLERANCE

@@ -1,5 +1,9 @@
 """Build the oracle of a trial from serial runs: the allowed states, answers and errors, and the masks.
 
+A *serial run* sends the trial's requests one at a time, without faults. A *mask* hides a value that
+varies between such runs, such as an id. `SerialRuns` caches each run, and identifies a request by its
+*position* in the test, from 1. The oracle identifies it by its *index* in the trial, 0 or 1.
+
 A run of two requests reads the state twice: after the first request (`first`), and when the work of
 both has settled (`last`). If the requests have no background work, `first` is a final state too.
 Otherwise it is final only in a run with `Pacing.SETTLED`.
@@ -42,11 +46,13 @@ def oracle_of(runs: SerialRuns, trial: ConsistencyTrial) -> Oracle:
         _add_serial_orders(oracle, runs, Order.of_trial(trial))
     else:
         _add_retries(oracle, runs, trial.requests[0])
-    oracle.allowed.append(Allowed((), {}))
+    oracle.allowed.append(Allowed(order=(), state={}))  # no request has taken effect
     return oracle
 
 
 def _add_serial_orders(oracle: Oracle, runs: SerialRuns, order: Order) -> None:
+    """Allow the outcomes of a race: both requests in either order, or only one of them."""
+    # Set this first, because `compared_state` uses it.
     oracle.response_tables = {
         index: response_table(runs.names[position])
         for index, position in enumerate(order.requests)
@@ -72,13 +78,14 @@ def _add_serial_orders(oracle: Oracle, runs: SerialRuns, order: Order) -> None:
 def _serial_answers(runs: SerialRuns, order: Order) -> SerialAnswers:
     first, second = [runs.requests[position] for position in order.requests]
     has_same_target = http.target_of(first.data) == http.target_of(second.data)
-    both_orders = [runs.serial(order), runs.serial(order.reversed())]
+    forward = runs.serial(order)
+    backward = runs.serial(order.reversed())
     return SerialAnswers(
-        first_leads=runs.serial(order).last.answers,
-        second_leads=runs.serial(order.reversed()).last.answers[::-1],
+        first_leads=forward.last.answers,
+        second_leads=backward.last.answers[::-1],  # `SerialAnswers` lists all answers in the order of the race
         settled=[_settled_run(runs, order).last.answers, _settled_run(runs, order.reversed()).last.answers[::-1]],
         is_repeated_delete=first.method == second.method == "DELETE" and has_same_target,
-        is_follower_refused=all(run.first.state and run.last.state == run.first.state for run in both_orders),
+        is_follower_refused=all(run.first.state and run.last.state == run.first.state for run in (forward, backward)),
     )
 
 
@@ -97,6 +104,7 @@ def changes_state_later(runs: SerialRuns, order: Order) -> bool:
 
 
 def _add_retries(oracle: Oracle, runs: SerialRuns, position: int) -> None:
+    """Allow the outcomes of a request under a fault: it runs once, or again for each retry."""
     twice = Order.of(position, position)
     alone = runs.alone(position)
     oracle.allowed.append(Allowed((0,), alone.first.state, alone.first.after_ms))
@@ -104,8 +112,8 @@ def _add_retries(oracle: Oracle, runs: SerialRuns, position: int) -> None:
     statuses = runs.serial(twice).last.statuses
     if needs_retry(statuses):
         # The client repeats a refused retry, and each refusal may leave a row in a log.
-        attempts = range(3, len(RETRY_PAUSES) + 2)
-        repeated += [runs.serial(Order.of(*[position] * count)) for count in attempts]
+        max_attempts = 1 + len(RETRY_PAUSES)
+        repeated += [runs.serial(Order.of(*[position] * count)) for count in range(3, max_attempts + 1)]
     for run in repeated:
         oracle.allowed.append(Allowed((0,) * len(run.last.answers), run.last.state, run.last.after_ms))
         oracle.errors += run.errors
@@ -115,6 +123,7 @@ def _add_retries(oracle: Oracle, runs: SerialRuns, position: int) -> None:
 
 
 def _learn_masks(oracle: Oracle, runs: SerialRuns, order: Order, indexes: tuple[int, int], varied: Observation) -> None:
+    """Mask the values that differ between the serial run of `order` and a variation of it, except for counters."""
     run = runs.serial(order)
     if run.last.statuses != varied.last.statuses:
         return  # the runs have done different things, so their differences are not noise
@@ -135,10 +144,10 @@ def only_reads(runs: SerialRuns, position: int) -> bool:
 
 
 def masks_of(runs: SerialRuns, position: int) -> dict[Noise, None]:
-    """Return the masks that one request needs. This is also the control: by itself, it must always have the same effect.
+    """Return the masks that one request needs.
 
     Raises:
-        ArgumentError: If it has not.
+        ArgumentError: If the request has no repeatable effect even by itself, so that no trial can be judged.
     """
     alone = runs.alone(position)
     state = alone.first.state

@@ -1,5 +1,8 @@
 """Decide which trials a consistency check runs.
 
+A *trial* is either a *race* of two requests, or one request under a fault. A *hold* pauses one request
+of a race, so that the other can overtake it. A request's *position* in the test counts from 1.
+
 The list grows while the search runs, so that the first trial starts early, and so that workers share
 the serial runs:
 
@@ -58,8 +61,10 @@ def after_trial(runs: SerialRuns, trial: ConsistencyTrial, visits: Sequence[Visi
             findings.trials += [_listed(runs, order, str(fault), fault) for fault in faults]
         return findings
 
-    if len(set(order.requests)) == 1:
+    is_first_trial_of_request = len(set(order.requests)) == 1
+    if is_first_trial_of_request:
         _add_request(findings, runs, order.start)
+    # `_add_request` fills in `overlaps`. For two different requests it is empty, so `all` is true.
     if trial.is_race and all(findings.overlaps.values()) and _any_writes(runs, order.requests):
         _add_pair(findings, runs, order)
     return findings
@@ -94,10 +99,10 @@ def _check_request(findings: CheckFindings, runs: SerialRuns, position: int) -> 
     findings.matched += dict.fromkeys(alone.ignored)
     findings.gaps += gaps_of_request(runs, position)
     findings.busy_services += busy_services(runs, position)
-    changes_state = is_success(alone.first.statuses[0]) and bool(alone.first.state)
+    changes_state = is_success(alone.first_answer.status) and bool(alone.first.state)
     findings.changes_state |= changes_state
     if not has_effect(runs, position):
-        findings.without_effect.append(f"{runs.names[position]}, which answered {answer_text(alone.first.answers[0])},")
+        findings.without_effect.append(f"{runs.names[position]}, which answered {answer_text(alone.first_answer)},")
 
     if runs.options.races and changes_state:
         server = runs.service_by_peer[runs.requests[position].peer]
@@ -148,7 +153,7 @@ def _add_pair(findings: CheckFindings, runs: SerialRuns, order: Order) -> None:
         return
     if not order.prelude:
         findings.trials.append(_listed(runs, Order.of(earlier, later, has_prelude=True), "at the same time"))
-    elif not _succeeds_in_some_order(runs, order) and is_success(runs.alone(later).first.statuses[0]):
+    elif not _succeeds_in_some_order(runs, order) and is_success(runs.alone(later).first_answer.status):
         findings.gaps.append(f"{runs.trial(order).title}, which needs a request between them that needs the first")
 
 
@@ -156,7 +161,7 @@ def _acts_as_in_test(runs: SerialRuns, order: Order) -> bool:
     """Tell whether the second request of an order gets the answer, and has the kind of effect, that it has in the test."""
     in_test = runs.alone(order.requests[1])
     run = runs.serial(order)
-    if answer_text(run.last.answers[1]) != answer_text(in_test.first.answers[0]):
+    if answer_text(run.last.answers[1]) != answer_text(in_test.first_answer):
         return False
     changed_tables = [table for table, changes in run.last.state.items() if changes != run.first.state.get(table)]
     changed_tables += [table for table in run.first.state if table not in run.last.state]
