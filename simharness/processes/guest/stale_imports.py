@@ -1,4 +1,8 @@
-"""Keep a peer from using a shared module that has read other variables than the peer would give it.
+"""Import a module again if it was imported in advance with the wrong environment variables.
+
+A *peer* is a simulated machine. To start quickly, it is forked from a *template* process that has
+already imported its libraries (`sharing.py`). But the peer's program may set a variable before it
+imports a library, and expect the library to see the new value.
 
 A module that the template has imported is *pending* until the peer first imports it too. At that
 moment a real process would run the module, so we replay its actions (`import_log.py`) against the
@@ -8,7 +12,9 @@ peer's environment. There are two outcomes:
 - A read gives another value, so the module that made it is *stale*. We discard that module and all
   pending modules that import it, and Python runs them again.
 
-C code cannot be loaded again, so its import then fails the run. `assigned_variables.py` makes that rare.
+Reads in C code cannot be recorded, so a `Load` action stands for every variable that a shared library
+may read when it is loaded. C code cannot be loaded again either. If its module is discarded, we *refuse*
+the import, which fails the run. `assigned_variables.py` makes that rare.
 
 The check makes no system call, and so takes no virtual time.
 """
@@ -21,7 +27,7 @@ from typing import Final, NoReturn
 
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.import_hook import namespace_of
-from simharness.processes.guest.import_log import Action, Import, Load, Read, Write
+from simharness.processes.guest.import_log import Action, Import, Load, Write
 from simharness.processes.shared import frames
 
 _TIME_ZONE: Final = "TZ"
@@ -36,8 +42,15 @@ class PendingImports:
     """The pending modules that use variables, directly or through their imports.
 
     A template creates this object after its last import, and each peer calls `before_import` on its
-    own copy. A module stops being pending together with all that it imports, so discarding pending
-    modules never affects a module that is in use.
+    own copy. A name leaves `_pending` in one of two ways, and never returns:
+
+    - It is *accepted* together with all that it imports, and stays in `sys.modules`. So discarding
+      a pending module never affects a module that is in use.
+    - It is *discarded* together with its pending importers, and removed from `sys.modules` and from
+      its package. Only discarded names are in `_refusals`, and they stay there.
+
+    A name may also be a *lazy attribute*, which a package imports in its `__getattr__`. `_hidden` keeps
+    such attributes out of their packages. Accepting a name puts its value back; discarding it does not.
 
     Args:
         actions: See `ImportLog.actions`.
@@ -47,24 +60,25 @@ class PendingImports:
 
     def __init__(self, actions: Mapping[str, Sequence[Action]], machine_variables: Collection[str]) -> None:
         self._machine_variables = machine_variables
-        self._pending = dict(actions)
         self._importers: dict[str, list[str]] = {}
+        """The direct importers of each module in the template. This never changes."""
         for module, module_actions in actions.items():
             for action in module_actions:
                 if isinstance(action, Import) and action.module in actions:
                     self._importers.setdefault(action.module, []).append(module)
         self._hidden: dict[str, object] = {}
-        """The pending attributes that were removed from their packages, by dotted name."""
+        """The values of the lazy attributes that were removed from their packages, by dotted name."""
         self._refusals: dict[str, str] = {}
         """The error message for each discarded module whose C code cannot be loaded again."""
+        self._pending: dict[str, Sequence[Action]] = {}
+        """The actions of each name that is neither accepted nor discarded yet."""
 
-        affected: dict[str, None] = {}
         for module, module_actions in actions.items():
-            if not all(isinstance(action, Import) for action in module_actions):
-                dependents = self._dependents_of(module)
+            uses_variables = not all(isinstance(action, Import) for action in module_actions)
+            if uses_variables:
+                dependents = self._dependents_of(module, among=actions)
                 self._hide_lazy_attributes(dependents)
-                affected |= dependents
-        self._pending = {module: actions[module] for module in affected}
+                self._pending.update({name: actions[name] for name in dependents})
 
     def before_import(self, module: str) -> None:
         """Accept or discard a pending module that the peer is about to import.
@@ -73,15 +87,22 @@ class PendingImports:
             StaleImportError: If the module was discarded, and its C code cannot be loaded again.
         """
         if module in self._pending:
-            self._check(module)
+            self._accept_or_discard(module)
         if module in self._refusals:
             _refuse(self._refusals[module])
 
-    def _check(self, module: str) -> None:
-        reached: dict[str, None] = {}
+    def _accept_or_discard(self, module: str) -> None:
+        """Accept a module and its imports, or discard the first stale module among them and its importers.
+
+        Writes take effect only if no module is stale. Otherwise Python runs `module` again, and each
+        of its imports that is still pending gets its own check.
+        """
+        reached_modules = [module]
         writes: dict[str, str | None] = {}
-        for actor, action in self._replay(module, reached):
-            if isinstance(action, Write):
+        for actor, action in self._replay(module):
+            if isinstance(action, Import):
+                reached_modules.append(action.module)
+            elif isinstance(action, Write):
                 writes[action.variable] = action.value
             elif isinstance(action, Load):
                 if variable := self._changed_variable(action, writes):
@@ -92,7 +113,7 @@ class PendingImports:
                 self._discard(actor, action.variable)
                 return
         set_variables(writes.items())
-        for name in reached:
+        for name in reached_modules:
             self._accept(name)
 
     def _changed_variable(self, load: Load, writes: Mapping[str, str | None]) -> str | None:
@@ -106,14 +127,22 @@ class PendingImports:
                 return variable
         return None
 
-    def _replay(self, module: str, reached: dict[str, None]) -> Iterator[tuple[str, Read | Write | Load]]:
-        """Yield an import's uses of variables in order, each with its module. Add the pending modules to `reached`."""
-        reached[module] = None
-        for action in self._pending[module]:
-            if not isinstance(action, Import):
-                yield module, action
-            elif action.module in self._pending and action.module not in reached:
-                yield from self._replay(action.module, reached)
+    def _replay(self, module: str) -> Iterator[tuple[str, Action]]:
+        """Yield the actions of an import in order, each with the module that acts.
+
+        An `Import` is yielded and followed only if it is the first to reach a pending module.
+        """
+        visited = {module}
+        stack = [(module, action) for action in reversed(self._pending[module])]
+        while stack:
+            actor, action = stack.pop()
+            if isinstance(action, Import):
+                imported = action.module
+                if imported not in self._pending or imported in visited:
+                    continue
+                visited.add(imported)
+                stack += [(imported, nested) for nested in reversed(self._pending[imported])]
+            yield actor, action
 
     def _accept(self, module: str) -> None:
         del self._pending[module]
@@ -122,7 +151,8 @@ class PendingImports:
             namespace_of(package).setdefault(attribute, self._hidden.pop(module))
 
     def _discard(self, stale: str, variable: str) -> None:
-        for module in self._dependents_of(stale):
+        """Unload a stale module and its pending importers. `variable` is only for the error message."""
+        for module in self._dependents_of(stale, among=self._pending):
             del self._pending[module]
             if str(namespace_of(module).get("__file__")).endswith(tuple(EXTENSION_SUFFIXES)):
                 self._refusals[module] = _explain_refusal(stale, variable, module)
@@ -132,13 +162,13 @@ class PendingImports:
             if loaded is not None and namespace.get(attribute) is loaded:
                 del namespace[attribute]  # or else `from package import module` would still find it
 
-    def _dependents_of(self, module: str) -> dict[str, None]:
-        """Return a module and the pending modules that import it, directly or indirectly, as an ordered set."""
+    def _dependents_of(self, module: str, *, among: Collection[str]) -> dict[str, None]:
+        """Return a module and the modules in `among` that import it, directly or indirectly, as an ordered set."""
         dependents = {module: None}
         unvisited = [module]
         while unvisited:
             for importer in self._importers.get(unvisited.pop(), ()):
-                if importer in self._pending and importer not in dependents:
+                if importer in among and importer not in dependents:
                     dependents[importer] = None
                     unvisited.append(importer)
         return dependents
