@@ -1,11 +1,21 @@
 """Tell the tracer the origin of the data that this process is about to send on a TCP connection.
 
+An *origin* is the application's source lines on the stack, and the HTTP request or job that they serve
+(`processes/guest/origins.py`). Reports use it to show which code has sent a statement. The *tracer* handles
+this process's system calls, and marks the byte of the connection at which each origin begins (`tracer/origins.py`).
+
 Drivers that are written in Python all send through a socket's methods. Only the libraries that send
 from C need a hook of their own. The stack at the system call would not do: psycopg2 has released the
 GIL by then, and uvloop sends after the task has been suspended.
 
-The hooks wrap only functions that are written in C, so the program keeps its stall points. The
-tracer's side is `tracer/origins.py`.
+Recording origins must not change the run. To add a hook for a library:
+
+- Register it in `install` with `after_file_import`. Importing the library here would change the program.
+- Pass `_watch` only methods that are written in C, so that the program keeps its *stall points*, the
+  lines at which a fault can delay a thread.
+- Make no system call, because that would change the timing. The two origin requests take no virtual time.
+- Do not raise, even for a closed connection. The program would get that error in place of the library's.
+- Add a case to `tests/services/test_origins.py`, which compares runs with and without origins.
 """
 
 import _socket
@@ -66,10 +76,13 @@ def _announce_uvloop(transport: Any) -> None:
     local = transport.get_extra_info("sockname")
     remote = transport.get_extra_info("peername")
     if local and remote:
-        request("origin_at_ports", local[1], remote[1], transport.get_write_buffer_size(), current_origin())
+        # The tracer has not seen the bytes that uvloop still buffers. The new origin begins after them.
+        buffered_bytes = transport.get_write_buffer_size()
+        request("origin_at_ports", local[1], remote[1], buffered_bytes, current_origin())
 
 
 def _watch(owner: type, names: tuple[str, ...], announce: Callable[[Any], None]) -> None:
+    """Make each named method of a class call `announce(self)` before it runs."""
     for name in names:
         replace(owner, name, _announcing(getattr(owner, name), announce))
 
