@@ -4,8 +4,9 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
+from simharness.search.findings.call_frames import stack_of
 from simharness.search.findings.proof import general_name, proof_step, write_action
-from simharness.search.findings.trial_log import Call, TrialLog, stack_of, table_name
+from simharness.search.findings.trial_log import Call, TrialLog, table_name
 from simharness.search.trial_cause import Anomaly, Cause, ProofStep
 from simharness.simulator.process_formats.origins import CodeLine
 

@@ -13,20 +13,12 @@ from itertools import combinations, permutations
 from string import ascii_uppercase
 from typing import Final
 
+from simharness.search.findings.transactions import Connection, Transaction, connection_of
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.consistency import ConsistencyTrial, Inconsistency
 
 HTTP_REQUEST: Final = re.compile(r"[A-Z]+ /[^ ?]*")
 """Matches the method and the path at the start of a call's text."""
-
-Transaction = Sequence[Request]
-"""The statements of one transaction, or a single call outside of any."""
-Connection = tuple[str, int]
-
-
-def connection_of(call: Request) -> Connection:
-    """Return what identifies the connection of a call. SQLite numbers its connections within each peer."""
-    return call.client, call.connection
 
 
 def is_during(call: Request, outer: Request) -> bool:

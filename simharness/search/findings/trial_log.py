@@ -5,24 +5,17 @@ or the job that it belongs to (see `senders.py`). A call's *tables* are SQL tabl
 """
 
 import re
-from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from simharness.search.findings import sql_text
-from simharness.search.findings.senders import (
-    HTTP_REQUEST,
-    Connection,
-    Transaction,
-    connection_of,
-    named_requests,
-    senders_of,
-)
+from simharness.search.findings.call_frames import best_frame, operations_by_frame
+from simharness.search.findings.senders import HTTP_REQUEST, named_requests, senders_of
+from simharness.search.findings.transactions import committed_at_ns, group_transactions, ran_at_ns, undone_by_savepoints
 from simharness.search.program_report import failure_title
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.consistency import (
@@ -68,7 +61,7 @@ class Call:
     @property
     def at_ns(self) -> int:
         """When the call ran. A held or blocked statement runs long after it was sent."""
-        return _ran_at_ns(self.request)
+        return ran_at_ns(self.request)
 
     @cached_property
     def verb(self) -> str:
@@ -302,15 +295,15 @@ def sqlite_requests(events: Sequence[Event]) -> list[Request]:
 def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) -> list[Call]:
     """Convert the requests of services to calls, without those that drivers send by themselves."""
     in_order = sorted(requests, key=lambda request: request.sent_at_ns)
-    transactions = _transactions(in_order)
-    undone = _undone_by_savepoints(in_order)
+    transactions = group_transactions(in_order)
+    undone = undone_by_savepoints(in_order)
     senders = senders_of(transactions, http_requests)
-    sent_by_frame = _operations_by_frame(requests)
+    sent_by_frame = operations_by_frame(requests)
     # The text alone does not tell `SET key value` or `CREATE TABLE` from other protocols. SQLite has no server.
     sql_servers = {request.server for request in requests if request.connection >= 0 and _is_query(request)}
     calls = []
     for number, (transaction, sender) in enumerate(zip(transactions, senders, strict=True)):
-        committed_ns = _committed_ns(transaction)
+        committed_ns = committed_at_ns(transaction)
         for request in transaction:
             call = Call(
                 request=request,
@@ -318,7 +311,7 @@ def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) 
                 is_sql=request.connection < 0 or request.server in sql_servers,
                 transaction=number,
                 committed_ns=None if request.is_error or request in undone else committed_ns,
-                line=_best_frame(request, sent_by_frame),
+                line=best_frame(request, sent_by_frame),
             )
             calls.append(call)
     return sorted(calls, key=lambda call: call.at_ns)
@@ -326,86 +319,3 @@ def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) 
 
 def _is_query(request: Request) -> bool:
     return bool(sql_text.verb_of(request.text) and request.touches)  # Redis has a SELECT too, without a table
-
-
-def _ran_at_ns(request: Request) -> int:
-    if request.replied_at_ns is not None:
-        return request.replied_at_ns
-    return request.arrived_at_ns or request.sent_at_ns
-
-
-def _transactions(requests: Sequence[Request]) -> list[list[Request]]:
-    transactions: list[list[Request]] = []
-    latest: dict[Connection, list[Request]] = {}
-    for request in requests:
-        if request.effect is RequestEffect.ROUTINE and not sql_text.is_control(request.text):
-            continue
-        connection = connection_of(request)
-        if connection not in latest or not latest[connection][-1].keeps_locks:
-            latest[connection] = []
-            transactions.append(latest[connection])
-        latest[connection].append(request)
-    return transactions
-
-
-def _undone_by_savepoints(requests: Sequence[Request]) -> set[Request]:
-    """Return the statements that `ROLLBACK TO` has undone, although their transaction may commit."""
-    undone: set[Request] = set()
-    savepoints: dict[tuple[Connection, str], int] = {}
-    for index, request in enumerate(requests):
-        connection = connection_of(request)
-        if found := sql_text.SETS_SAVEPOINT.match(request.text):
-            savepoints[connection, found[1]] = index
-        elif found := sql_text.ROLLS_BACK_TO.match(request.text):
-            start = savepoints.get((connection, found[1]), index)
-            undone.update(other for other in requests[start:index] if connection_of(other) == connection)
-    return undone
-
-
-def _committed_ns(transaction: Transaction) -> int | None:
-    last = transaction[-1]
-    has_run = last.arrived_at_ns is not None or bool(last.reply)
-    # PostgreSQL answers ROLLBACK to the COMMIT of a failed transaction.
-    is_rolled_back = sql_text.ROLLS_BACK.match(last.text) or sql_text.ROLLS_BACK.match(last.reply)
-    if not has_run or last.is_error or is_rolled_back:
-        return None
-    if sql_text.COMMITS.match(last.text):
-        return last.arrived_at_ns or last.sent_at_ns
-    return None if last.keeps_locks else _ran_at_ns(last)
-
-
-def stack_of(request: Request) -> Sequence[CodeLine]:
-    """Return the application's frames that have sent a request. The innermost comes last."""
-    return request.origin.stack if request.origin else ()
-
-
-def _operations_by_frame(requests: Sequence[Request]) -> dict[CodeLine, set[tuple[str, str]]]:
-    """Return the kinds of calls that each frame sends, such as `("UPDATE", "orders")`."""
-    operations = defaultdict[CodeLine, set[tuple[str, str]]](set)
-    for request in requests:
-        if request.touches:
-            for frame in stack_of(request):
-                operations[frame].add((request.text.partition(" ")[0], request.touches[0]))
-    return operations
-
-
-def _best_frame(request: Request, sent_by_frame: Mapping[CodeLine, set[tuple[str, str]]]) -> CodeLine | None:
-    """Return the frame that contains the SQL, or else the innermost frame that does not just pass a call on."""
-    frames = list(_without_overrides(stack_of(request)))
-    verb = sql_text.verb_of(request.text)
-    for frame in frames:
-        if verb and f"{verb} " in frame.source:
-            return frame
-    for frame, caller in pairwise(frames):
-        # A helper, such as `query(sql)`, sends more kinds of calls than each line that uses it.
-        is_helper = sent_by_frame.get(frame, set()) > sent_by_frame.get(caller, set())
-        if not is_helper:
-            return frame
-    return frames[-1] if frames else None
-
-
-def _without_overrides(stack: Sequence[CodeLine]) -> Iterator[CodeLine]:
-    """Yield frames from the innermost on, except those like `super().save()`. The outermost always stays."""
-    for frame in reversed(stack):
-        if "super(" not in frame.source or frame is stack[0]:
-            yield frame

@@ -1,0 +1,65 @@
+"""Groups the calls of services into transactions, and works out when each call ran and was committed.
+
+Each `Request` here is the record of one call (see `trial_log.py`). Sequences must be in the order of sending.
+"""
+
+from collections.abc import Sequence
+
+from simharness.search.findings import sql_text
+from simharness.simulator.engine.call_trace import Request
+from simharness.simulator.process_formats.interactions import RequestEffect
+
+Transaction = Sequence[Request]
+"""The statements of one transaction, or a single call outside of any."""
+Connection = tuple[str, int]
+
+
+def connection_of(call: Request) -> Connection:
+    """Return what identifies the connection of a call. SQLite numbers its connections within each peer."""
+    return call.client, call.connection
+
+
+def ran_at_ns(request: Request) -> int:
+    if request.replied_at_ns is not None:
+        return request.replied_at_ns
+    return request.arrived_at_ns or request.sent_at_ns
+
+
+def group_transactions(requests: Sequence[Request]) -> list[list[Request]]:
+    transactions: list[list[Request]] = []
+    latest: dict[Connection, list[Request]] = {}
+    for request in requests:
+        if request.effect is RequestEffect.ROUTINE and not sql_text.is_control(request.text):
+            continue
+        connection = connection_of(request)
+        if connection not in latest or not latest[connection][-1].keeps_locks:
+            latest[connection] = []
+            transactions.append(latest[connection])
+        latest[connection].append(request)
+    return transactions
+
+
+def undone_by_savepoints(requests: Sequence[Request]) -> set[Request]:
+    """Return the statements that `ROLLBACK TO` has undone, although their transaction may commit."""
+    undone: set[Request] = set()
+    savepoints: dict[tuple[Connection, str], int] = {}
+    for index, request in enumerate(requests):
+        connection = connection_of(request)
+        if found := sql_text.SETS_SAVEPOINT.match(request.text):
+            savepoints[connection, found[1]] = index
+        elif found := sql_text.ROLLS_BACK_TO.match(request.text):
+            start = savepoints.get((connection, found[1]), index)
+            undone.update(other for other in requests[start:index] if connection_of(other) == connection)
+    return undone
+
+
+def committed_at_ns(transaction: Transaction) -> int | None:
+    last = transaction[-1]
+    has_run = last.arrived_at_ns is not None or bool(last.reply)
+    # PostgreSQL answers ROLLBACK to the COMMIT of a failed transaction.
+    is_rolled_back = sql_text.ROLLS_BACK.match(last.text) or sql_text.ROLLS_BACK.match(last.reply)
+    if not has_run or last.is_error or is_rolled_back:
+        return None
+    if sql_text.COMMITS.match(last.text):
+        return last.arrived_at_ns or last.sent_at_ns
+    return None if last.keeps_locks else ran_at_ns(last)
