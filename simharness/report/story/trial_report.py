@@ -69,7 +69,7 @@ class TrialReport(NamedTuple):
         return self._requests_first([step.sender for step in self.cause.proof])
 
     def _requests_first(self, senders: Sequence[str]) -> list[str]:
-        requests = [name for name in self.log.requests if name in senders]
+        requests = [name for name in self.log.http_requests if name in senders]
         return requests + sorted(set(senders) - {"", *requests})
 
     def lines(self, room: int | None = None) -> list[str]:

@@ -61,7 +61,7 @@ def rows_of(log: TrialLog) -> list[ReportRow]:
 
     last_ns = max((row.at_ns for row in rows), default=0)
     answer_rank = Rank.ANSWER if log.found else Rank.DISTURBED  # the headline of a finding has the statuses
-    for sender, request in log.requests.items():
+    for sender, request in log.http_requests.items():
         answer = cut(request.reply, _MAX_ANSWER_CHARS)
         text = "gets no answer" if request.replied_at_ns is None else f"is answered {answer}"
         at_ns = request.end_ns or max(last_ns, request.sent_at_ns)
@@ -130,9 +130,9 @@ def _is_disturbed(log: TrialLog, call: Call) -> bool:
 
 def _is_background(log: TrialLog, call: Call) -> bool:
     """Tell whether a call belongs to none of the trial's requests, as far as we know."""
-    if call.sender in log.requests:
+    if call.sender in log.http_requests:
         return False
-    serving = [request for request in log.requests.values() if request.server == call.request.client]
+    serving = [request for request in log.http_requests.values() if request.server == call.request.client]
     return not any(is_during(call.request, request) for request in serving)
 
 

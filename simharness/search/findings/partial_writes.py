@@ -62,7 +62,7 @@ def partial_write(log: TrialLog) -> Cause | None:
 def _undone_work(log: TrialLog, committed: Sequence[Call], later_writes: Sequence[Call]) -> ProofStep | None:
     """Return evidence that the fault has cut the work short. Without it, complete work may have been repeated."""
     written = {call.table for call in log.calls if call.has_effect}  # a worker or a replica may do the rest
-    retries = [*log.requests][1:]
+    retries = [*log.http_requests][1:]
     last_sender = retries[-1] if retries else committed[-1].sender
     for row in log.differences:
         if row.expected is not None and table_name(row.table) not in written:

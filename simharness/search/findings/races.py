@@ -66,7 +66,7 @@ def _later_calls(log: TrialLog, missed: MissedWrite) -> list[Call]:
 
 def _has_failure(log: TrialLog) -> bool:
     """Tell whether a service has raised an unhandled error, or has answered with a server error."""
-    return bool(log.errors) or any(request.reply.startswith("5") for request in log.requests.values())
+    return bool(log.errors) or any(request.reply.startswith("5") for request in log.http_requests.values())
 
 
 def is_rejected(log: TrialLog, call: Call) -> bool:
@@ -352,7 +352,7 @@ def _read_skew(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
 
 
 def _servers(log: TrialLog) -> set[str]:
-    return {request.server for request in log.requests.values()}
+    return {request.server for request in log.http_requests.values()}
 
 
 def _stale_read_cause(log: TrialLog, missed: MissedWrite, last: Call, last_action: str, usual_fix: str) -> Cause:

@@ -20,12 +20,17 @@ def connection_of(call: Request) -> Connection:
 
 
 def ran_at_ns(request: Request) -> int:
+    """Estimate when a call ran, as its latest known time: its reply, its arrival or its sending.
+
+    The arrival alone would be too early for a statement that has waited for a lock.
+    """
     if request.replied_at_ns is not None:
         return request.replied_at_ns
     return request.arrived_at_ns or request.sent_at_ns
 
 
 def group_transactions(requests: Sequence[Request]) -> list[list[Request]]:
+    """Split each connection's calls into transactions. Skip routine calls, unless they begin or end a transaction."""
     transactions: list[list[Request]] = []
     latest: dict[Connection, list[Request]] = {}
     for request in requests:
@@ -54,6 +59,11 @@ def undone_by_savepoints(requests: Sequence[Request]) -> set[Request]:
 
 
 def committed_at_ns(transaction: Transaction) -> int | None:
+    """Estimate when others could first see a transaction's writes. Return None if it has not committed.
+
+    An explicit COMMIT counts from its arrival at the server, and an autocommitted call from `ran_at_ns`.
+    Both count even if their reply is lost.
+    """
     last = transaction[-1]
     has_run = last.arrived_at_ns is not None or bool(last.reply)
     # PostgreSQL answers ROLLBACK to the COMMIT of a failed transaction.

@@ -1,7 +1,14 @@
 """Lists what the services did during a consistency trial. The diagnosis and the report both read this log.
 
-A *call* is an SQL statement, a Redis command or another request of a service. Its *sender* is the HTTP request
-or the job that it belongs to (see `senders.py`). A call's *tables* are SQL tables, or the keys of another store.
+A *trial* races two HTTP requests of the test, or disturbs one with a fault. A *hold* suspends the first
+request of a race, so that the second can overtake it.
+
+- An *HTTP request* (`TrialLog.http_requests`) goes from the test to the application.
+- A *call* is what a service sends: an SQL statement, a Redis command or an HTTP call to another service.
+- A `Request` is the engine's record of either, with its reply and its times. A `Call` wraps such a record.
+
+A call's *sender* is the HTTP request or the job that it belongs to. Its *tables* are SQL tables, or the keys
+of another store. Start at `read_trial`, which relies on `transactions.py`, `senders.py` and `call_frames.py`.
 """
 
 import re
@@ -137,7 +144,7 @@ class TrialLog:
     trial: ConsistencyTrial
     found: Inconsistency | None
     """None if only an error has failed the trial."""
-    requests: Mapping[str, Request] = field(default_factory=dict)
+    http_requests: Mapping[str, Request] = field(default_factory=dict)
     """The trial's HTTP requests, by their names as senders."""
     calls: Sequence[Call] = ()
     """In the order in which they ran."""
@@ -156,12 +163,12 @@ class TrialLog:
 
     @property
     def request_names(self) -> Sequence[str]:
-        """The names that the check gives to the requests, such as `POST /orders/*/pay`."""
+        """The names that the check gives to the HTTP requests, such as `POST /orders/*/pay`."""
         return self.found.requests if self.found else self.trial.names
 
     @property
     def differences(self) -> Sequence[RowDifference]:
-        """The rows in which the state differs from the closest serial run."""
+        """The rows in which the state differs from the closest serial run, which sends the requests one at a time."""
         return self.found.serial[0].rows if self.found and self.found.serial else []
 
     @property
@@ -205,16 +212,16 @@ def read_trial(trace: Trace, requests: Sequence[Request]) -> TrialLog | None:
     found = msgspec.convert(findings[0], Inconsistency) if findings else None
 
     during_trial = [request for request in requests if request.sent_at_ns >= began_ns]
-    sent = [request for request in during_trial if request.client == TEST_PEER]
+    from_test = [request for request in during_trial if request.client == TEST_PEER]
     if endings := trace.of_kind(FAULTS_ENDED):  # the test's later requests only read the state
-        sent = [request for request in sent if request.sent_at_ns < endings[0].at_ns]
-    named = named_requests(sent, trial, found)
-    of_services = [request for request in during_trial if request.client != TEST_PEER]
-    calls = calls_of([*of_services, *sqlite_requests(events)], named)
+        from_test = [request for request in from_test if request.sent_at_ns < endings[0].at_ns]
+    http_requests = named_requests(from_test, trial, found)
+    from_services = [request for request in during_trial if request.client != TEST_PEER]
+    calls = calls_of([*from_services, *sqlite_requests(events)], http_requests)
     return TrialLog(
         trial=trial,
         found=found,
-        requests=named,
+        http_requests=http_requests,
         calls=calls,
         faulted_call=_faulted_call(found.fault if found else trial.fault, events, calls),
         crashes=_crashes(events),
@@ -248,6 +255,11 @@ def _mutations(events: Sequence[Event], *kinds: str) -> Iterator[tuple[int, Mapp
 
 
 def _faulted_call(fault: TrialFault | None, events: Sequence[Event], calls: Sequence[Call]) -> Call | None:
+    """Return the call that a fault has hit, or None if the run never got there.
+
+    A fault names the nth visit to a site (see `interactions.py`), not a call. We match them by time:
+    the call is the last one that was sent between the visit's two peers, up to the moment of the visit.
+    """
     if fault is None:
         return None
     visits = []
@@ -259,12 +271,18 @@ def _faulted_call(fault: TrialFault | None, events: Sequence[Event], calls: Sequ
         return None
     at_ns, visit = visits[fault.nth - 1]
     on_route = [call for call in calls if (call.request.client, call.request.server) == (visit.peer, visit.other_peer)]
-    earlier = [call for call in reversed(on_route) if call.request.sent_at_ns <= at_ns]
-    return max(earlier, key=lambda call: call.request.sent_at_ns, default=None)
+    already_sent = [call for call in on_route if call.request.sent_at_ns <= at_ns]
+    # Of calls sent at the same instant, take the last to run: `calls` is in that order, and the sort is stable.
+    already_sent.sort(key=lambda call: call.request.sent_at_ns)
+    return already_sent[-1] if already_sent else None
 
 
 def sqlite_requests(events: Sequence[Event]) -> list[Request]:
-    """Return the statements of SQLite as requests. Their connections are negative, unlike those of TCP."""
+    """Build a `Request` for each SQLite statement, because the network trace does not contain them.
+
+    A statement's event comes just before the statement runs. So a crash of its peer at that instant
+    prevents the statement, and a hold at that instant delays it.
+    """
     crashes = {(crash.peer, crash.at_ns) for crash in _crashes(events)}
     holds_ns = {(stall["peer"], at_ns): stall["delay_ns"] for at_ns, stall in _mutations(events, Stall.kind)}
 
@@ -285,11 +303,16 @@ def sqlite_requests(events: Sequence[Event]) -> list[Request]:
             replied_at_ns=ran_ns,
             touches=visit.tables,
             keeps_locks=visit.is_uncommitted or sql_text.BEGINS.match(visit.text) is not None,
-            connection=-visit.connection,
+            connection=-visit.connection,  # see `_is_sqlite`
             origin=visit.origin,
         )
         requests.append(request)
     return requests
+
+
+def _is_sqlite(request: Request) -> bool:
+    """SQLite and TCP both number their connections from 1. `sqlite_requests` negates its numbers to keep them apart."""
+    return request.connection < 0
 
 
 def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) -> list[Call]:
@@ -300,7 +323,7 @@ def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) 
     senders = senders_of(transactions, http_requests)
     sent_by_frame = operations_by_frame(requests)
     # The text alone does not tell `SET key value` or `CREATE TABLE` from other protocols. SQLite has no server.
-    sql_servers = {request.server for request in requests if request.connection >= 0 and _is_query(request)}
+    sql_servers = {request.server for request in requests if not _is_sqlite(request) and _is_query(request)}
     calls = []
     for number, (transaction, sender) in enumerate(zip(transactions, senders, strict=True)):
         committed_ns = committed_at_ns(transaction)
@@ -308,7 +331,7 @@ def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) 
             call = Call(
                 request=request,
                 sender=sender,
-                is_sql=request.connection < 0 or request.server in sql_servers,
+                is_sql=_is_sqlite(request) or request.server in sql_servers,
                 transaction=number,
                 committed_ns=None if request.is_error or request in undone else committed_ns,
                 line=best_frame(request, sent_by_frame),

@@ -112,7 +112,7 @@ def test_without_proof_there_is_no_name(log):
 def test_a_statement_without_rows_is_still_sql():
     log = crash(PAID_ALONE, missing("parcels"))
     schema = Request("web", "db", 90, "CREATE TABLE t (n)", RequestEffect.WRITE, arrived_at_ns=91, replied_at_ns=92)
-    calls = calls_of([*(call.request for call in log.calls), schema], log.requests)
+    calls = calls_of([*(call.request for call in log.calls), schema], log.http_requests)
     assert "outbox" not in cause_of(replace(log, calls=calls, faulted_call=calls[0])).usual_fix
 
 
@@ -142,7 +142,7 @@ def test_a_deadlock_is_named_only_if_the_application_fails(error):
     log = race(DEADLOCK.replace("ERROR", error), error="OperationalError")
     requests = [call.request for call in log.calls]
     requests[-1] = requests[-1]._replace(sent_at_ns=requests[-2].sent_at_ns)  # both wait at once
-    log = replace(log, calls=calls_of(requests, log.requests))
+    log = replace(log, calls=calls_of(requests, log.http_requests))
     cause = cause_of(log)
     assert (cause.title, cause.table, len(cause.proof)) == ("Deadlock on a and b", "a", 4)
     assert cause_of(replace(log, errors=[])).anomaly is None
@@ -157,7 +157,7 @@ def test_a_deadlock_that_is_retried_explains_no_later_error():
 def test_work_that_a_worker_does_is_not_left_undone():
     log = crash("1! INSERT INTO jobs VALUES (1)\n2 UPDATE t SET n = 1", N)
     enqueue, update = [call.request for call in log.calls]
-    calls = calls_of([enqueue, update._replace(client="worker", origin=None)], log.requests)
+    calls = calls_of([enqueue, update._replace(client="worker", origin=None)], log.http_requests)
     assert cause_of(replace(log, calls=calls, faulted_call=calls[0])).anomaly is None
 
 

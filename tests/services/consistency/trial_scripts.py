@@ -81,7 +81,7 @@ def _log(script, trial, found, *, has_origins):
             origin=origin if has_origins else None,
         )
         calls.append(request)
-    return TrialLog(trial=trial, found=found, requests=requests, calls=calls_of(calls, requests))
+    return TrialLog(trial=trial, found=found, http_requests=requests, calls=calls_of(calls, requests))
 
 
 def _request(text, at_ns):
