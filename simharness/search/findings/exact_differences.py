@@ -1,4 +1,9 @@
-"""Read from the events of a trial how it has failed, and which accepted differences it has shown."""
+"""Read from the events of a trial how it has failed, and which accepted differences it has shown.
+
+A `Difference` is one way in which a trial departs from the serial runs, or one error. Its *subject* is the
+string that names it. A user can *accept* a difference in a committed file, so that it no longer fails the
+trial. That file contains subjects, so changing the format of `error_subject` invalidates its accepted errors.
+"""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -70,6 +75,7 @@ def accepted_differences(trial: ConsistencyTrial, records: Sequence[Record]) -> 
 
 
 def _events_of_trial(records: Sequence[Record]) -> Iterator[tuple[str | None, Mapping[str, Any]]]:
+    """Yield the peer and the fields of each event from the start of the trial on."""
     has_begun = False
     for record in records:
         if isinstance(record, EventRecord):

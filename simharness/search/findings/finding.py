@@ -22,6 +22,7 @@ _ORDER_OF_ANOMALIES: Final = (
     None,
     Anomaly.DEADLOCK,
 )
+"""The order in a report. It must contain every `Anomaly`. None stands for a cause that fits no pattern."""
 
 
 @dataclass

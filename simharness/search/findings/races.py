@@ -3,6 +3,9 @@
 All but the deadlock begin with a *missed write*: one sender reads a table, and another sender commits a
 change of the same rows afterwards. That alone is normal. It becomes an anomaly if the reader then acts on what
 it has read, and that action explains what is wrong with the trial.
+
+`trial_log.py` defines calls and senders. A table or column *differs* if its final state is not what a serial
+run leaves. A log can fit several anomalies, so `diagnosis.cause_of` tries the most specific first.
 """
 
 import re
@@ -29,7 +32,7 @@ class MissedWrite(NamedTuple):
 
 
 def missed_writes(log: TrialLog) -> list[MissedWrite]:
-    """Return all missed writes, in the order of their reads."""
+    """Return all missed writes, in the order of their reads. A read that keeps its rows locked misses none."""
     writes = [call for call in log.calls if call.has_effect]
     missed = []
     for read in log.calls:
@@ -43,6 +46,7 @@ def missed_writes(log: TrialLog) -> list[MissedWrite]:
 
 
 def _can_change_result(write: Call, read: Call) -> bool:
+    """Guess from the text of two calls whether the write affects what the read returns."""
     if write.table not in read.tables or write.is_sql != read.is_sql:
         return False
     if len(read.tables) > 1:  # the conditions of a join may be about any of its tables
@@ -55,6 +59,7 @@ def _can_change_result(write: Call, read: Call) -> bool:
 
 
 def _can_share_rows(one: Call, other: Call) -> bool:
+    """Return False only if the two WHERE clauses require different values of the same column."""
     return all(other.equalities.get(column, value) == value for column, value in one.equalities.items())
 
 
@@ -155,6 +160,8 @@ def lost_update(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
 
 
 class _Overwrite(NamedTuple):
+    """The sender of `missed.read` replaces, in `write`, the value that `missed.write` gave to a column."""
+
     column: str
     missed: MissedWrite
     write: Call
@@ -170,6 +177,7 @@ class _Overwrite(NamedTuple):
 
 
 def _overwritten_columns(log: TrialLog, missed: Sequence[MissedWrite]) -> Iterator[_Overwrite]:
+    """Yield the last overwrite, if any, of each differing column in each differing row."""
     for row in log.differences:
         key = {name: value.strip('"') for name, value in row.key.items()}
         updates = [
@@ -196,12 +204,12 @@ def _last_overwrite(column: str, writes: Sequence[Call], missed: Sequence[Missed
     if not value.startswith("'") and sql_text.mentions(value, [column]):  # `n = n + 1` builds on the other write
         return None
     reads = [
-        one.read
-        for one in missed
-        if one.write is lost
-        and one.read.sender == write.sender
-        and one.read.at_ns <= write.at_ns
-        and sql_text.uses_column(one.read.text, column)
+        miss.read
+        for miss in missed
+        if miss.write is lost
+        and miss.read.sender == write.sender
+        and miss.read.at_ns <= write.at_ns
+        and sql_text.uses_column(miss.read.text, column)
     ]
     if not reads:
         return None
@@ -223,11 +231,11 @@ def _lost_value(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
     """Recognise a lost update in a key-value store, which only `observe` or a response can show."""
     if not log.differences or _differs_in_sql(log):
         return None
-    for one in reversed(missed):
-        read, lost = one
+    for miss in reversed(missed):
+        read, lost = miss
         if not _REPLACES_VALUE.match(lost.text):
             continue
-        for write in _later_calls(log, one):
+        for write in _later_calls(log, miss):
             if write.has_effect and write.table == lost.table and _REPLACES_VALUE.match(write.text):
                 key = general_name(write)
                 return Cause(
@@ -247,11 +255,11 @@ def _lost_value(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
 
 def check_then_insert(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
     """Recognise an INSERT that relies on a query that has missed another sender's INSERT into the same table."""
-    for one in reversed(missed):
-        check, other = one
+    for miss in reversed(missed):
+        check, other = miss
         if other.verb != "INSERT" or check.table != other.table or not _is_check(check):
             continue
-        for insert in _later_calls(log, one):
+        for insert in _later_calls(log, miss):
             if sql_text.UPSERTS.search(insert.text):
                 continue  # it handles the conflict, so a missing row is not the cause
             if insert.verb == "INSERT" and insert.table == check.table and _explains_failure(log, insert, check):
@@ -280,6 +288,7 @@ def _is_check(read: Call) -> bool:
 
 
 def _explains_failure(log: TrialLog, insert: Call, check: Call) -> bool:
+    """Tell whether an INSERT adds a row that the check looked for, and can account for the failed trial."""
     if not _can_change_result(insert, check):
         return False
     if is_rejected(log, insert):
@@ -304,22 +313,22 @@ def stale_read(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
         return call.has_effect
 
     harmful = {call for call in log.calls if is_harmful(call)}
-    actions = {}
-    for one in missed:
-        if later := [call for call in _later_calls(log, one) if call in harmful]:
-            actions[one] = later[0]
+    actions: dict[MissedWrite, Call] = {}  # the reader's first harmful call after each missed write
+    for miss in missed:
+        if later := [call for call in _later_calls(log, miss) if call in harmful]:
+            actions[miss] = later[0]
     if not actions:
         return _read_skew(log, missed)
 
     # Prefer a read of the very row that changes, and then a table that differs.
-    suspects = [one for one in actions if one.read.table == one.write.table] or [*actions]
+    suspects = [miss for miss in actions if miss.read.table == miss.write.table] or [*actions]
     if differs_in_sql or _has_failure(log):  # otherwise any write counts as harmful, even that of a `last_seen` column
-        suspects = [one for one in suspects if _is_same_row(one)] or suspects
-    suspects = [one for one in suspects if one.write.table in tables] or suspects
-    if len({general_name(one.write) for one in suspects}) > 1:
+        suspects = [miss for miss in suspects if _is_same_row(miss)] or suspects
+    suspects = [miss for miss in suspects if miss.write.table in tables] or suspects
+    if len({general_name(miss.write) for miss in suspects}) > 1:
         return None  # we cannot tell which read has mattered
     # The first harmful action matters, and the last read before it.
-    suspect = min(suspects, key=lambda one: (actions[one].at_ns, -one.read.at_ns))
+    suspect = min(suspects, key=lambda miss: (actions[miss].at_ns, -miss.read.at_ns))
     action = actions[suspect]
     if suspect.read.is_sql:
         fix = "lock the row when reading it, repeat the condition in the write, or use SERIALIZABLE."
@@ -337,17 +346,17 @@ def _read_skew(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
     if not log.differences or _differs_in_sql(log):
         return None
     writers = {call.sender for call in log.calls if call.is_write}
-    for one in missed:
-        if one.read.sender in writers or not one.read.is_sql or one.read.request.client not in _servers(log):
+    for miss in missed:
+        if miss.read.sender in writers or not miss.read.is_sql or miss.read.request.client not in _servers(log):
             continue
-        writes = [call for call in log.calls if call.has_effect and call.sender == one.write.sender]
-        for read in _later_calls(log, one):
+        writes = [call for call in log.calls if call.has_effect and call.sender == miss.write.sender]
+        for read in _later_calls(log, miss):
             committed = [write for write in writes if (write.committed_ns or 0) <= read.at_ns]
             seen = [write for write in committed if _can_change_result(write, read)]
-            is_repeat = read.text == one.read.text
+            is_repeat = read.text == miss.read.text
             if read.is_read and not is_repeat and seen:
                 fix = "read everything in one statement, or in one REPEATABLE READ transaction."
-                return _stale_read_cause(log, one, read, f"reads the new {seen[0].table}", fix)
+                return _stale_read_cause(log, miss, read, f"reads the new {seen[0].table}", fix)
     return None
 
 

@@ -42,6 +42,7 @@ def named_requests(sent: Sequence[Request], trial: ConsistencyTrial, found: Inco
         has_status = not status or request.reply.startswith(str(status))
         return has_status and fnmatchcase(_method_and_path(request), pattern)
 
+    # An order gives each sent request an index into `names`.
     # If a command takes part in the race, there are fewer HTTP requests than names.
     orders = [order for order in permutations(range(len(names)), len(sent)) if all(map(fits, sent, order))]
     # Without a hold, two threads send the requests, in any order.
@@ -97,6 +98,7 @@ def _job_of(transaction: Transaction, transactions: Sequence[Transaction]) -> st
 
 
 def _senders_by_exclusion(transactions: Sequence[Transaction], requests: Mapping[str, Request]) -> list[str]:
+    """Guess each transaction's sender without origins. Its *candidates* are the HTTP requests that may have sent it."""
     candidates = _open_requests(transactions, requests)
     _exclude_waiting_requests(transactions, candidates)
     is_race = any(_overlap(one, other) for one, other in combinations(requests.values(), 2))
@@ -140,7 +142,7 @@ def _open_requests(transactions: Sequence[Transaction], requests: Mapping[str, R
 
 
 def _exclude_waiting_requests(transactions: Sequence[Transaction], candidates: Sequence[list[str]]) -> None:
-    """Remove each candidate that is known to wait for another call at the same time."""
+    """Remove from `candidates`, in place, each request that is known to wait for another call at the same time."""
     pairs = list(zip(transactions, candidates, strict=True))
     known = [(names[0], call) for transaction, names in pairs if len(names) == 1 for call in transaction]
     for transaction, names in pairs:
@@ -152,10 +154,12 @@ def _exclude_waiting_requests(transactions: Sequence[Transaction], candidates: S
 
 
 def _overlap(one: Request, other: Request) -> bool:
+    """Tell whether both are open at the same time. A request that never ends overlaps nothing."""
     return one.sent_at_ns < (other.end_ns or 0) and other.sent_at_ns < (one.end_ns or 0)
 
 
 def _connection_name(connection: Connection, connections: Sequence[Connection], servers: set[str]) -> str:
+    """Name a connection whose sender is in doubt, as in `worker` or `web connection B`."""
     peer, _ = connection
     of_peer = [other for other in connections if other[0] == peer]
     if len(of_peer) == 1 and peer not in servers:
@@ -164,5 +168,6 @@ def _connection_name(connection: Connection, connections: Sequence[Connection], 
 
 
 def _letter(index: int) -> str:
+    """Return A to Z, then A1 to Z1, and so on."""
     rounds, position = divmod(index, len(ascii_uppercase))
     return f"{ascii_uppercase[position]}{rounds or ''}"
