@@ -109,7 +109,7 @@ class PendingImports:
                     self._refusals[actor] = _explain_refusal(actor, variable, actor)
                     self._discard(actor, variable)
                     return
-            elif writes.get(action.variable, os.environ.get(action.variable)) != action.value:
+            elif writes.get(action.variable, os.environ.get(action.variable)) != action.value:  # a `Read`
                 self._discard(actor, action.variable)
                 return
         set_variables(writes.items())
