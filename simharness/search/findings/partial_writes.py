@@ -4,8 +4,9 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
+from simharness.search.findings.call_frames import stack_of
 from simharness.search.findings.proof import general_name, proof_step, write_action
-from simharness.search.findings.trial_log import Call, TrialLog, stack_of, table_name
+from simharness.search.findings.trial_log import Call, TrialLog, table_name
 from simharness.search.trial_cause import Anomaly, Cause, ProofStep
 from simharness.simulator.process_formats.origins import CodeLine
 
@@ -61,7 +62,7 @@ def partial_write(log: TrialLog) -> Cause | None:
 def _undone_work(log: TrialLog, committed: Sequence[Call], later_writes: Sequence[Call]) -> ProofStep | None:
     """Return evidence that the fault has cut the work short. Without it, complete work may have been repeated."""
     written = {call.table for call in log.calls if call.has_effect}  # a worker or a replica may do the rest
-    retries = [*log.requests][1:]
+    retries = [*log.http_requests][1:]
     last_sender = retries[-1] if retries else committed[-1].sender
     for row in log.differences:
         if row.expected is not None and table_name(row.table) not in written:

@@ -1,28 +1,28 @@
 """Lists what the services did during a consistency trial. The diagnosis and the report both read this log.
 
-A *call* is an SQL statement, a Redis command or another request of a service. Its *sender* is the HTTP request
-or the job that it belongs to (see `senders.py`). A call's *tables* are SQL tables, or the keys of another store.
+A *trial* races two HTTP requests of the test, or disturbs one with a fault. A *hold* suspends the first
+request of a race, so that the second can overtake it.
+
+- An *HTTP request* (`TrialLog.http_requests`) goes from the test to the application.
+- A *call* is what a service sends: an SQL statement, a Redis command or an HTTP call to another service.
+- A `Request` is the engine's record of either, with its reply and its times. A `Call` wraps such a record.
+
+A call's *sender* is the HTTP request or the job that it belongs to. Its *tables* are SQL tables, or the keys
+of another store. Start at `read_trial`, which relies on `transactions.py`, `senders.py` and `call_frames.py`.
 """
 
 import re
-from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from simharness.search.findings import sql_text
-from simharness.search.findings.senders import (
-    HTTP_REQUEST,
-    Connection,
-    Transaction,
-    connection_of,
-    named_requests,
-    senders_of,
-)
+from simharness.search.findings.call_frames import best_frame, operations_by_frame
+from simharness.search.findings.senders import HTTP_REQUEST, named_requests, senders_of
+from simharness.search.findings.transactions import committed_at_ns, group_transactions, ran_at_ns, undone_by_savepoints
 from simharness.search.program_report import failure_title
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.consistency import (
@@ -68,7 +68,7 @@ class Call:
     @property
     def at_ns(self) -> int:
         """When the call ran. A held or blocked statement runs long after it was sent."""
-        return _ran_at_ns(self.request)
+        return ran_at_ns(self.request)
 
     @cached_property
     def verb(self) -> str:
@@ -144,7 +144,7 @@ class TrialLog:
     trial: ConsistencyTrial
     found: Inconsistency | None
     """None if only an error has failed the trial."""
-    requests: Mapping[str, Request] = field(default_factory=dict)
+    http_requests: Mapping[str, Request] = field(default_factory=dict)
     """The trial's HTTP requests, by their names as senders."""
     calls: Sequence[Call] = ()
     """In the order in which they ran."""
@@ -163,12 +163,12 @@ class TrialLog:
 
     @property
     def request_names(self) -> Sequence[str]:
-        """The names that the check gives to the requests, such as `POST /orders/*/pay`."""
+        """The names that the check gives to the HTTP requests, such as `POST /orders/*/pay`."""
         return self.found.requests if self.found else self.trial.names
 
     @property
     def differences(self) -> Sequence[RowDifference]:
-        """The rows in which the state differs from the closest serial run."""
+        """The rows in which the state differs from the closest serial run, which sends the requests one at a time."""
         return self.found.serial[0].rows if self.found and self.found.serial else []
 
     @property
@@ -212,16 +212,16 @@ def read_trial(trace: Trace, requests: Sequence[Request]) -> TrialLog | None:
     found = msgspec.convert(findings[0], Inconsistency) if findings else None
 
     during_trial = [request for request in requests if request.sent_at_ns >= began_ns]
-    sent = [request for request in during_trial if request.client == TEST_PEER]
+    from_test = [request for request in during_trial if request.client == TEST_PEER]
     if endings := trace.of_kind(FAULTS_ENDED):  # the test's later requests only read the state
-        sent = [request for request in sent if request.sent_at_ns < endings[0].at_ns]
-    named = named_requests(sent, trial, found)
-    of_services = [request for request in during_trial if request.client != TEST_PEER]
-    calls = calls_of([*of_services, *sqlite_requests(events)], named)
+        from_test = [request for request in from_test if request.sent_at_ns < endings[0].at_ns]
+    http_requests = named_requests(from_test, trial, found)
+    from_services = [request for request in during_trial if request.client != TEST_PEER]
+    calls = calls_of([*from_services, *sqlite_requests(events)], http_requests)
     return TrialLog(
         trial=trial,
         found=found,
-        requests=named,
+        http_requests=http_requests,
         calls=calls,
         faulted_call=_faulted_call(found.fault if found else trial.fault, events, calls),
         crashes=_crashes(events),
@@ -255,6 +255,11 @@ def _mutations(events: Sequence[Event], *kinds: str) -> Iterator[tuple[int, Mapp
 
 
 def _faulted_call(fault: TrialFault | None, events: Sequence[Event], calls: Sequence[Call]) -> Call | None:
+    """Return the call that a fault has hit, or None if the run never got there.
+
+    A fault names the nth visit to a site (see `interactions.py`), not a call. We match them by time:
+    the call is the last one that was sent between the visit's two peers, up to the moment of the visit.
+    """
     if fault is None:
         return None
     visits = []
@@ -266,12 +271,18 @@ def _faulted_call(fault: TrialFault | None, events: Sequence[Event], calls: Sequ
         return None
     at_ns, visit = visits[fault.nth - 1]
     on_route = [call for call in calls if (call.request.client, call.request.server) == (visit.peer, visit.other_peer)]
-    earlier = [call for call in reversed(on_route) if call.request.sent_at_ns <= at_ns]
-    return max(earlier, key=lambda call: call.request.sent_at_ns, default=None)
+    already_sent = [call for call in on_route if call.request.sent_at_ns <= at_ns]
+    # Of calls sent at the same instant, take the last to run: `calls` is in that order, and the sort is stable.
+    already_sent.sort(key=lambda call: call.request.sent_at_ns)
+    return already_sent[-1] if already_sent else None
 
 
 def sqlite_requests(events: Sequence[Event]) -> list[Request]:
-    """Return the statements of SQLite as requests. Their connections are negative, unlike those of TCP."""
+    """Build a `Request` for each SQLite statement, because the network trace does not contain them.
+
+    A statement's event comes just before the statement runs. So a crash of its peer at that instant
+    prevents the statement, and a hold at that instant delays it.
+    """
     crashes = {(crash.peer, crash.at_ns) for crash in _crashes(events)}
     holds_ns = {(stall["peer"], at_ns): stall["delay_ns"] for at_ns, stall in _mutations(events, Stall.kind)}
 
@@ -292,33 +303,38 @@ def sqlite_requests(events: Sequence[Event]) -> list[Request]:
             replied_at_ns=ran_ns,
             touches=visit.tables,
             keeps_locks=visit.is_uncommitted or sql_text.BEGINS.match(visit.text) is not None,
-            connection=-visit.connection,
+            connection=-visit.connection,  # see `_is_sqlite`
             origin=visit.origin,
         )
         requests.append(request)
     return requests
 
 
+def _is_sqlite(request: Request) -> bool:
+    """SQLite and TCP both number their connections from 1. `sqlite_requests` negates its numbers to keep them apart."""
+    return request.connection < 0
+
+
 def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) -> list[Call]:
     """Convert the requests of services to calls, without those that drivers send by themselves."""
     in_order = sorted(requests, key=lambda request: request.sent_at_ns)
-    transactions = _transactions(in_order)
-    undone = _undone_by_savepoints(in_order)
+    transactions = group_transactions(in_order)
+    undone = undone_by_savepoints(in_order)
     senders = senders_of(transactions, http_requests)
-    sent_by_frame = _operations_by_frame(requests)
+    sent_by_frame = operations_by_frame(requests)
     # The text alone does not tell `SET key value` or `CREATE TABLE` from other protocols. SQLite has no server.
-    sql_servers = {request.server for request in requests if request.connection >= 0 and _is_query(request)}
+    sql_servers = {request.server for request in requests if not _is_sqlite(request) and _is_query(request)}
     calls = []
     for number, (transaction, sender) in enumerate(zip(transactions, senders, strict=True)):
-        committed_ns = _committed_ns(transaction)
+        committed_ns = committed_at_ns(transaction)
         for request in transaction:
             call = Call(
                 request=request,
                 sender=sender,
-                is_sql=request.connection < 0 or request.server in sql_servers,
+                is_sql=_is_sqlite(request) or request.server in sql_servers,
                 transaction=number,
                 committed_ns=None if request.is_error or request in undone else committed_ns,
-                line=_best_frame(request, sent_by_frame),
+                line=best_frame(request, sent_by_frame),
             )
             calls.append(call)
     return sorted(calls, key=lambda call: call.at_ns)
@@ -326,86 +342,3 @@ def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) 
 
 def _is_query(request: Request) -> bool:
     return bool(sql_text.verb_of(request.text) and request.touches)  # Redis has a SELECT too, without a table
-
-
-def _ran_at_ns(request: Request) -> int:
-    if request.replied_at_ns is not None:
-        return request.replied_at_ns
-    return request.arrived_at_ns or request.sent_at_ns
-
-
-def _transactions(requests: Sequence[Request]) -> list[list[Request]]:
-    transactions: list[list[Request]] = []
-    latest: dict[Connection, list[Request]] = {}
-    for request in requests:
-        if request.effect is RequestEffect.ROUTINE and not sql_text.is_control(request.text):
-            continue
-        connection = connection_of(request)
-        if connection not in latest or not latest[connection][-1].keeps_locks:
-            latest[connection] = []
-            transactions.append(latest[connection])
-        latest[connection].append(request)
-    return transactions
-
-
-def _undone_by_savepoints(requests: Sequence[Request]) -> set[Request]:
-    """Return the statements that `ROLLBACK TO` has undone, although their transaction may commit."""
-    undone: set[Request] = set()
-    savepoints: dict[tuple[Connection, str], int] = {}
-    for index, request in enumerate(requests):
-        connection = connection_of(request)
-        if found := sql_text.SETS_SAVEPOINT.match(request.text):
-            savepoints[connection, found[1]] = index
-        elif found := sql_text.ROLLS_BACK_TO.match(request.text):
-            start = savepoints.get((connection, found[1]), index)
-            undone.update(other for other in requests[start:index] if connection_of(other) == connection)
-    return undone
-
-
-def _committed_ns(transaction: Transaction) -> int | None:
-    last = transaction[-1]
-    has_run = last.arrived_at_ns is not None or bool(last.reply)
-    # PostgreSQL answers ROLLBACK to the COMMIT of a failed transaction.
-    is_rolled_back = sql_text.ROLLS_BACK.match(last.text) or sql_text.ROLLS_BACK.match(last.reply)
-    if not has_run or last.is_error or is_rolled_back:
-        return None
-    if sql_text.COMMITS.match(last.text):
-        return last.arrived_at_ns or last.sent_at_ns
-    return None if last.keeps_locks else _ran_at_ns(last)
-
-
-def stack_of(request: Request) -> Sequence[CodeLine]:
-    """Return the application's frames that have sent a request. The innermost comes last."""
-    return request.origin.stack if request.origin else ()
-
-
-def _operations_by_frame(requests: Sequence[Request]) -> dict[CodeLine, set[tuple[str, str]]]:
-    """Return the kinds of calls that each frame sends, such as `("UPDATE", "orders")`."""
-    operations = defaultdict[CodeLine, set[tuple[str, str]]](set)
-    for request in requests:
-        if request.touches:
-            for frame in stack_of(request):
-                operations[frame].add((request.text.partition(" ")[0], request.touches[0]))
-    return operations
-
-
-def _best_frame(request: Request, sent_by_frame: Mapping[CodeLine, set[tuple[str, str]]]) -> CodeLine | None:
-    """Return the frame that contains the SQL, or else the innermost frame that does not just pass a call on."""
-    frames = list(_without_overrides(stack_of(request)))
-    verb = sql_text.verb_of(request.text)
-    for frame in frames:
-        if verb and f"{verb} " in frame.source:
-            return frame
-    for frame, caller in pairwise(frames):
-        # A helper, such as `query(sql)`, sends more kinds of calls than each line that uses it.
-        is_helper = sent_by_frame.get(frame, set()) > sent_by_frame.get(caller, set())
-        if not is_helper:
-            return frame
-    return frames[-1] if frames else None
-
-
-def _without_overrides(stack: Sequence[CodeLine]) -> Iterator[CodeLine]:
-    """Yield frames from the innermost on, except those like `super().save()`. The outermost always stays."""
-    for frame in reversed(stack):
-        if "super(" not in frame.source or frame is stack[0]:
-            yield frame
