@@ -10,6 +10,14 @@ import psycopg2
 from properties.real.ihatemoney.real_app import ihatemoney
 
 
+def wait_until_done_or_blocked(request, cursor, waiters):
+    while not request.done():
+        cursor.execute("SELECT 1 FROM pg_locks WHERE NOT granted")
+        if cursor.rowcount >= waiters:
+            return
+        time.sleep(0.05)
+
+
 def sum_of_balances(client, database, order):
     payer, guest = [client.post("/members", data={"name": f"{name}, {order}"}).json() for name in ("payer", "guest")]
     fields = {"what": "raclette", "date": "2024-09-10", "payer": payer, "payed_for": payer, "amount": 200}
@@ -28,18 +36,17 @@ def sum_of_balances(client, database, order):
         removed = remove()
         edited = edit()
     else:
-        with ThreadPoolExecutor(1) as pool, closing(psycopg2.connect(database)) as connection:
+        with ThreadPoolExecutor(2) as pool, closing(psycopg2.connect(database)) as connection:
             # The row lock only delays the edit.
             cursor = connection.cursor()
             cursor.execute("SELECT 1 FROM bill WHERE id = %s FOR UPDATE", [bill])
             editing = pool.submit(edit)
-            while not editing.done():
-                cursor.execute("SELECT 1 FROM pg_locks WHERE NOT granted")
-                if cursor.rowcount:
-                    break
-                time.sleep(0.05)
-            removed = remove()
+            wait_until_done_or_blocked(editing, cursor, waiters=1)
+            # After a fix, the removal may wait for the edit.
+            removing = pool.submit(remove)
+            wait_until_done_or_blocked(removing, cursor, waiters=2)
         edited = editing.result()
+        removed = removing.result()
     owers = client.get(f"/bills/{bill}").json()["owers"]
     total = sum(row["balance"] for row in client.get("/statistics").json())
     print(f"{order}: PUT {edited}, DELETE {removed}; participants of the bill: {len(owers)}; sum of balances: {total}")
