@@ -4,8 +4,10 @@ import pytest
 
 from simharness.processes.host import workload
 from simharness.processes.host.workload import Workload
+from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
 from simharness.support.errors import EngineAbort
 from simharness.support.run_context.progress import listening
+from tests.processes.running import S
 from tests.processes.runtimes import Run
 
 
@@ -24,6 +26,14 @@ def test_a_loop_without_a_pause_is_stopped_at_the_same_point_in_each_run(
     assert (aborts[0].rule, aborts[0].host_id, str(aborts[0])) == ("program-stays-busy", "a", str(aborts[1]))
     assert line in aborts[0].detail
     assert any(note.startswith("a is busy: ") for note in notes)
+
+
+@pytest.mark.slow
+def test_the_calls_of_successive_starts_do_not_add_up(run: Run) -> None:
+    restarts = []
+    for second in range(1, 9):
+        restarts += [PeerKill(at_ns=second * S, peer="a"), PeerResurrect(at_ns=second * S + 1, peer="a")]
+    assert run("storing:starts_slowly", max_busy_calls=15_000, mutations=tuple(restarts)).failures() == []
 
 
 def test_background_work_never_adds_up() -> None:

@@ -21,7 +21,7 @@ _CALLS_PER_NOTE: Final = 50_000
 
 
 class Workload:
-    """A leaky bucket that holds up to `limit` calls of one peer."""
+    """A leaky bucket that holds up to `limit` calls of one peer, since its latest start."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit

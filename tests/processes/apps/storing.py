@@ -125,6 +125,12 @@ def retries_at_once():
         time.sleep(0.0001)
 
 
+def starts_slowly():
+    for _ in range(1_000):
+        time.sleep(0.0001)
+    time.sleep(60)
+
+
 def polls_forever():
     async def poll():
         while True:
