@@ -33,14 +33,20 @@ def merge(ticket):
     return "merged_to", main
 
 
+def wait_until_done_or_blocked(request, waiters):
+    while not request.done() and db.execute("SELECT FROM pg_locks WHERE NOT granted").rowcount < waiters:
+        time.sleep(0.05)
+
+
 def with_slow_comment(change, comment):
     with ThreadPoolExecutor() as pool, db.transaction():
         db.execute("SELECT FROM auth_user WHERE id = 2 FOR UPDATE")  # the comment's foreign key check waits
         commented = pool.submit(comment)
-        while not commented.done() and not db.execute("SELECT FROM pg_locks WHERE NOT granted").rowcount:
-            time.sleep(0.05)
-        changed = change()
-    return changed, commented.result()
+        wait_until_done_or_blocked(commented, waiters=1)
+        # After a fix, the change may wait for the comment.
+        changed = pool.submit(change)
+        wait_until_done_or_blocked(changed, waiters=2)
+    return changed.result(), commented.result()
 
 
 def is_lost(change, run):
