@@ -6,6 +6,12 @@ A *point* is a visit with a fault to inject there. A *hold* pauses a request, so
 The points come from the visits of a serial run. A trial is identical to that run up to its fault, so
 it reaches the same visit. This module finds every point, so that a saved trial can be replayed.
 `trial_listing.py` chooses those that a search tries.
+
+There are three tests for a write:
+
+- `effect.can_write`: the operation writes or may write, as a script does. This also holds for its reply.
+- `Visit.is_write`: the same, but without replies.
+- `effect is RequestEffect.WRITE`: the operation is known to write. This too holds for its reply.
 """
 
 from collections.abc import Iterator, Mapping
@@ -45,28 +51,30 @@ class TrialPoint(NamedTuple):
 
     def triggered(self, runs: SerialRuns, hold_ms: int = 0) -> tuple[Triggered, ...]:
         """Return the entries of a scenario that inject the fault. Only a hold takes a duration."""
-        block = _block_of_all_peers(runs, self.run)
+        faults_began = _faults_began_for_all_services(runs, self.run)
         visit = self.visit
-        return faults_for(self.variant, visit.interaction, visit.nth, block, runs.scenario, hold_ms * NS_PER_MS)
+        return faults_for(self.variant, visit.interaction, visit.nth, faults_began, runs.scenario, hold_ms * NS_PER_MS)
 
 
 def hold_points(runs: SerialRuns, order: Order) -> list[TrialPoint]:
     """Return where the first request of an order can be held: at its own visits, and at the writes of its jobs."""
     run = runs.serial(order)
-    visits = [visit for visit in run.visits if not run.is_background(visit)]
+    background_writes = []
     if len(order.requests) > 1 and has_background_work(runs, order):
+        # Background work is recognised by its time. Only a settled run pauses after the first answer,
+        # which separates that work from the visits of the second request.
         run = runs.serial(order, pacing=Pacing.SETTLED)
-        visits = [visit for visit in run.visits if not run.is_background(visit)]
-        visits += _background_writes(run, runs.options)
+        background_writes = _background_writes(run, runs.options)
+    own_visits = [visit for visit in run.visits if not run.is_background(visit)]
     # A hold is not a fault that `faults=False` rules out: any network can be slow.
-    return list(_points(runs, run, visits, "hold", _block_of_all_peers(runs, run)))
+    return list(_points(runs, run, own_visits + background_writes, "hold", may_hit_any_service=True))
 
 
 def fault_points(runs: SerialRuns, position: int, kind: Disturbance) -> list[TrialPoint]:
     """Return where a kind of fault can hit the writes of one request and of its background work."""
     run = runs.alone(position)
-    visits = [visit for visit in run.visits if visit.interaction.effect.can_write]
-    return list(_points(runs, run, visits, kind, run.block))
+    writes_and_replies = [visit for visit in run.visits if visit.interaction.effect.can_write]
+    return list(_points(runs, run, writes_and_replies, kind, may_hit_any_service=False))
 
 
 def has_background_work(runs: SerialRuns, order: Order) -> bool:
@@ -112,21 +120,32 @@ def _background_writes(run: Observation, options: CheckOptions) -> list[Visit]:
 
 
 def _points(
-    runs: SerialRuns, run: Observation, visits: list[Visit], kind: Disturbance, block: Mapping[str, Any]
+    runs: SerialRuns, run: Observation, visits: list[Visit], kind: Disturbance, *, may_hit_any_service: bool
 ) -> Iterator[TrialPoint]:
-    """Yield a point for each visit that can suffer this kind of fault. `block` says which peers faults may hit."""
+    """Yield a point for each visit that can suffer this kind of fault.
+
+    Unless `may_hit_any_service` is set, a fault may only hit the peers that the test exposes to faults.
+
+    `TrialFault.write` is 1 plus the number of earlier *points* that can write, so a write without a point
+    does not count. Scenario files store this number. If a saved point is gone, `trials.py` uses the number
+    to find the nearest point at another site. Counting differently can therefore move the faults of old files.
+    """
+    faults_began = _faults_began_for_all_services(runs, run) if may_hit_any_service else run.block
     compared = set(_compared_visits(run, runs.options))
-    earlier_writes = 0
+    earlier_write_points = 0
     for visit in filter(compared.__contains__, visits):
         site = visit.interaction.site
         variant = _VARIANTS.get((kind, site.type))
-        if variant and variant in variants_at(visit.interaction, block, runs.scenario):
-            fault = TrialFault(kind=kind, site=site.listed, nth=visit.nth, write=earlier_writes + 1)
+        if variant and variant in variants_at(visit.interaction, faults_began, runs.scenario):
+            fault = TrialFault(kind=kind, site=site.listed, nth=visit.nth, write=earlier_write_points + 1)
             yield TrialPoint(fault, visit, variant, run)
             if visit.interaction.effect.can_write:
-                earlier_writes += 1
+                earlier_write_points += 1
 
 
-def _block_of_all_peers(runs: SerialRuns, run: Observation) -> Mapping[str, Any]:
-    """Return the run's `FaultsBegan` event, changed so that faults may hit every service."""
+def _faults_began_for_all_services(runs: SerialRuns, run: Observation) -> Mapping[str, Any]:
+    """Return the run's `FaultsBegan` event, changed so that faults may hit every service.
+
+    `variant_faults.py` takes this event as its `block` argument, and describes the fields.
+    """
     return {**run.block, "peers": list(runs.service_by_peer)}
