@@ -13,6 +13,9 @@ listed once its parent has run in the same search:
 
 To reach the hold, the search must repeat the two trials above it. They are *detours*, and the hold
 is their *target*. A detour inherits the priority of its target. Any other trial is its own target.
+
+At regular intervals (`is_turn_of_top`), a resumed search ignores the history and takes the next trial
+in list order. If an edit has added a bug, the trials at the top of the list are the most likely to find it.
 """
 
 from collections import Counter
@@ -92,7 +95,15 @@ class TrialQueue:
         return trial
 
     def finish(self, trial: QueuedTrial, *, was_tried: bool) -> None:
-        """Log that a trial has had its turn."""
+        """Log that a trial has had its turn. Call this once for each taken trial, when its result arrives.
+
+        This also maintains `SearchLog.blocking_key`: the target of the first trial to finish, for as
+        long as only detours have finished.
+
+        Args:
+            trial: A result of `take`. Trials may finish in any order.
+            was_tried: False if the run had no verdict, for example because `assume` rejected it.
+        """
         is_first_trial = not self._log.turns
         self._log.turns[trial.entry.key] = was_tried
         if not trial.is_detour:
@@ -102,7 +113,13 @@ class TrialQueue:
             self._log.blocking_key = trial.target.key
 
     def expects_more_urgent_trial(self, running: Iterable[QueuedTrial]) -> bool:
-        """Tell whether a running detour leads to a trial that is more urgent than all waiting trials."""
+        """Tell whether a running detour leads to a trial that is more urgent than all waiting trials.
+
+        If so, the caller may wait for the detour's result instead of calling `take`. This is only a
+        forecast from the history: after an edit, the detour may no longer list its target.
+
+        The queue must not be empty. `running` has the trials that are taken but not finished.
+        """
         best_priority = min(_priority(trial.target, needs_detour=trial.is_detour) for trial in self._waiting)
         return any(_priority(trial.target) < best_priority for trial in running if trial.is_detour)
 
