@@ -1,16 +1,25 @@
 """A *finding* is a group of failed trials with the same cause. Only its first trial is confirmed and reported.
 
 Grouping rests on a guess, so a finding keeps the exact differences and the lines to fix of all its trials.
+
+Each trial arrives as a `Failure` with at least one entry in `differences`. Its `inconsistency` tells what is wrong:
+
+- None: the trial has failed with errors alone.
+- With an empty `serial`: the final state is allowed, but the answers are not.
+- Otherwise: the final state matches no serial run. There may be errors and wrong answers too.
+
+A failure has no `cause` if earlier findings already have all its differences, because
+`DistinctFailures.with_cause` then skips the diagnosis. Such a trial can join a finding, but cannot start one.
 """
 
 from collections.abc import Hashable
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, Literal, NamedTuple
 
 from simharness.search.coverage.fault_coverage import counted
 from simharness.search.failures import Failure
 from simharness.search.trial_cause import Anomaly, Cause
-from simharness.simulator.process_formats.consistency import Difference
+from simharness.simulator.process_formats.consistency import Difference, RowDifference
 from simharness.simulator.process_formats.origins import CodeLine
 from simharness.simulator.scenario.scenario import trial_of
 
@@ -49,7 +58,7 @@ class Finding:
             self.lines_to_fix[failure.cause.line_to_fix] = None
 
     def has_cause_of(self, failure: Failure) -> bool:
-        """Tell whether a trial belongs to this finding."""
+        """Tell whether a trial belongs to this finding. The trial must have a `cause`."""
         return _group_key(failure) == _group_key(self.first)
 
     @property
@@ -62,10 +71,11 @@ class Finding:
     @property
     def rank(self) -> tuple[bool, bool, int]:
         """The key for the order of a report: overwritten data first, and the leftovers of retries last."""
-        inconsistency = self.first.inconsistency
-        rows = inconsistency.serial[0].rows if inconsistency and inconsistency.serial else []
-        is_leftover = not _is_race(self.first) and bool(rows) and all(row.expected is None for row in rows)
-        return is_leftover, inconsistency is None, _ORDER_OF_ANOMALIES.index(self.cause.anomaly)
+        rows = _wrong_rows(self.first)
+        has_only_extra_rows = bool(rows) and all(row.expected is None for row in rows)
+        is_leftover = not _is_race(self.first) and has_only_extra_rows
+        has_only_errors = self.first.inconsistency is None
+        return is_leftover, has_only_errors, _ORDER_OF_ANOMALIES.index(self.cause.anomaly)
 
 
 def _is_race(failure: Failure) -> bool:
@@ -73,20 +83,40 @@ def _is_race(failure: Failure) -> bool:
     return trial is not None and trial.is_race
 
 
-def _group_key(failure: Failure) -> Hashable:
-    """Group by anomaly, table and request. Without a name, only trials with the same symptoms are grouped."""
+def _wrong_rows(failure: Failure) -> list[RowDifference]:
+    """Return the rows in which a trial differs from the closest serial run, if its final state is wrong."""
+    if failure.inconsistency is None or not failure.inconsistency.serial:
+        return []
+    closest_run = failure.inconsistency.serial[0]
+    return closest_run.rows
+
+
+class _GroupKey(NamedTuple):
+    """Two trials belong to one finding if the same rule applies to both, and gives the same values."""
+
+    rule: Literal["stale_read", "anomaly", "only_errors", "wrong_state", "wrong_answers"]
+    values: Hashable
+
+
+def _group_key(failure: Failure) -> _GroupKey:
+    """Group by the diagnosed cause if it is specific enough, and otherwise by symptoms."""
     assert failure.cause is not None
     cause = failure.cause
     if cause.anomaly is Anomaly.STALE_READ:
         # Many reads of one table go stale harmlessly, and would hide the one read that matters.
-        return cause.anomaly, cause.table, cause.line_to_fix
+        return _GroupKey("stale_read", (cause.table, cause.line_to_fix))
     if cause.anomaly is not None and cause.table:
-        return cause.anomaly, cause.table, cause.request
+        return _GroupKey("anomaly", (cause.anomaly, cause.table, cause.request))
+    return _symptom_key(failure)
+
+
+def _symptom_key(failure: Failure) -> _GroupKey:
     errors = frozenset(difference.subject for difference in failure.differences if difference.is_error)
     if failure.inconsistency is None:
-        return _is_race(failure), errors
+        return _GroupKey("only_errors", (_is_race(failure), errors))
     if failure.inconsistency.serial:
         # Unlike the exact differences, these subjects do not count the rows.
-        wrong_rows = failure.inconsistency.serial[0].rows
-        return _is_race(failure), errors, frozenset(subject for row in wrong_rows for subject in row.subjects)
-    return frozenset(failure.differences)  # `status 500` says nothing about other requests
+        row_subjects = frozenset(subject for row in _wrong_rows(failure) for subject in row.subjects)
+        return _GroupKey("wrong_state", (_is_race(failure), errors, row_subjects))
+    # A whole `Difference` includes its requests. A subject such as `status 500` says nothing about other requests.
+    return _GroupKey("wrong_answers", frozenset(failure.differences))
