@@ -3,6 +3,14 @@
 A `Difference` is one way in which a trial departs from the serial runs, or one error. Its *subject* is the
 string that names it. A user can *accept* a difference in a committed file, so that it no longer fails the
 trial. That file contains subjects, so changing the format of `error_subject` invalidates its accepted errors.
+
+Four shapes of event matter here. `TrialConductor.review` adds the fields `inconsistency` and `accepted_error`.
+
+- `ProgramFailed` with `inconsistency`: the comparison with the serial runs has failed. The field has
+  two lists of subjects, the new `differences` and the `accepted` ones.
+- `StateCompared`: the comparison has passed. `accepted` is a list of subjects.
+- Any other `ProgramFailed`: an error, with a `signature` and possibly a `traceback`.
+- An event with `accepted_error`: it replaces the `ProgramFailed` of an accepted error. The field is the subject.
 """
 
 import re
@@ -36,6 +44,15 @@ def error_subject(error: Mapping[str, Any]) -> str:
 
     The caller tells apart the users of a helper such as `query`. A caller in another folder is
     probably a framework, whose lines change with each version, so it is left out.
+
+    For example, an error with the signature `KeyError at app/db.py:2` and the traceback
+
+        File "app/views.py", line 9, in view
+          add_tag()
+        File "app/db.py", line 2, in sql
+          run(text)
+
+    has the subject `KeyError at app/db.py: run(text), called by add_tag()`.
     """
     label = program_failure_label(error)
     frames = _FRAME.findall(str(error.get("traceback")))
@@ -50,14 +67,15 @@ def new_differences(trial: ConsistencyTrial, records: Sequence[Record]) -> tuple
     found = []
     has_compared_state = False
     for peer, event in _events_of_trial(records):
-        if INCONSISTENCY in event:
+        if INCONSISTENCY in event:  # comes first, because its kind is `ProgramFailed` too
             found += [Difference(trial.title, subject) for subject in event[INCONSISTENCY]["differences"]]
         elif event["kind"] == STATE_COMPARED:
             has_compared_state = True
-        elif peer == TEST_PEER and not has_compared_state:
-            continue  # such an error has prevented the comparison, so it cannot be accepted
-        elif event["kind"] == PROGRAM_FAILED and can_be_accepted(event):
-            found.append(Difference(trial.title, error_subject(event), is_error=True))
+        elif event["kind"] == PROGRAM_FAILED:
+            # An error of the test peer ends the run. Accepting an early one would pass a trial without a comparison.
+            has_prevented_comparison = peer == TEST_PEER and not has_compared_state
+            if not has_prevented_comparison and can_be_accepted(event):
+                found.append(Difference(trial.title, error_subject(event), is_error=True))
     return tuple(dict.fromkeys(found))
 
 
