@@ -3,16 +3,17 @@
 A peer is one replica of a service, or the *test peer*, which runs the test function. The settings
 here always describe a Linux executable; the caller converts them if it uses another runtime.
 
-The user writes paths relative to the test's directory. A scenario stores them relative to the
-working directory, so that a saved file works on other machines. For example, if pytest runs in
-`/repo`, and the test is in the package `/repo/tests/shop`:
+Paths have three bases. For example, if pytest runs in `/repo`, and the test is in the package `/repo/tests/shop`:
 
-    test_dir      /repo/tests/shop
-    import_root   /repo/tests
-    command       "python api.py" becomes ["python", "tests/shop/api.py"]
-    python_path   ["tests", ...]
+    base                example            paths that start there
+    test_dir            /repo/tests/shop   those that the user writes: "api.py"
+    working directory   /repo              those in a scenario: "tests/shop/api.py"
+    import_root         /repo/tests        scripts in a scenario's shell commands: "shop/api.py"
 
-With `sim.system(directory=...)`, commands start in that directory, so they are left as written.
+A scenario stores relative paths so that a saved file works on other machines.
+
+`_ConfigBuilder._peer_config` merges the settings of a peer. `_StartDirectory` has all that depends on
+`sim.system(directory=...)`.
 """
 
 import dataclasses
@@ -41,6 +42,9 @@ from simharness.support.errors import ArgumentError
 _SCRIPT_IN_SHELL: Final = re.compile(r"\A#.*|(?P<python>\bpython3? +)(?P<script>[\w.][\w./-]*\.py)\b")
 """Matches `python script.py` in a shell command. The first alternative consumes a leading
 comment, which is the command's title and must not be rewritten."""
+_IMPORT_ROOT_IN_SHELL: Final = "${PYTHONPATH%%:*}"
+"""The shell expands this to PYTHONPATH up to its first colon. A peer's PYTHONPATH starts with the absolute
+paths of `python_path`, so the result is `import_root`. This keeps absolute paths out of the scenario."""
 
 
 class PeerConfig(TypedDict, total=False):
@@ -74,43 +78,33 @@ def configs_for_sim_test(
     """Return the settings of a `@sim.test`, by peer. This also adds their `python_path` to `sys.path`."""
     defaults = PeerConfig(python_path=_python_path(import_root), thread_order="drawn")
     module_search.extend_search_path(defaults["python_path"])
-    return _ConfigBuilder(system, test_dir, import_root).build(defaults, test_module)
+    start_directory = _StartDirectory(system, test_dir, import_root)
+    return _ConfigBuilder(system, test_dir, start_directory).build(defaults, test_module)
 
 
 def configs_for_pytest(system: ServiceSystem, folder: Path) -> dict[str, PeerConfig]:
     """Return the settings of an ordinary test under `pytest --simulate`, by peer."""
     defaults = PeerConfig(python_path=_python_path(folder))
-    configs = _ConfigBuilder(system, test_dir=folder, import_root=folder).build(defaults, test_module="")
+    start_directory = _StartDirectory(system, test_dir=folder, import_root=folder)
+    configs = _ConfigBuilder(system, folder, start_directory).build(defaults, test_module="")
     # The test peer runs its own pytest session, which finds the test's modules and changes to the
     # directory from which pytest was called.
     configs[TEST_PEER]["python_path"] = []
-    if system.directory:
-        configs[TEST_PEER]["start_in_home"] = True
+    configs[TEST_PEER].update(start_directory.home_settings())
     return configs
 
 
 @dataclasses.dataclass(frozen=True)
-class _ConfigBuilder:
-    """Builds each config in layers: defaults, the system's directory, then the service. Later layers win."""
+class _StartDirectory:
+    """Where commands start: in `system.directory` if it is set, and otherwise in each peer's home directory."""
 
     system: ServiceSystem
     test_dir: Path
-    """Where the user's relative paths start."""
     import_root: Path
     """Where the test module is imported from. It must be the first entry of `python_path`."""
 
-    def build(self, defaults: PeerConfig, test_module: str) -> dict[str, PeerConfig]:
-        """Return the settings of all peers. `test_module` is empty under `pytest --simulate`."""
-        common = defaults | self._directory_settings(defaults["python_path"])
-        configs: dict[str, PeerConfig] = {}
-        for name, service in self.system.services.items():
-            replicas = self.system.peers(name)
-            for peer in replicas:
-                configs[peer] = common | self._service_settings(service, peer, replicas)
-        configs[TEST_PEER] = self._test_peer_config(common, test_module)
-        return configs
-
-    def _directory_settings(self, python_path: Sequence[str]) -> PeerConfig:
+    def common_settings(self, python_path: Sequence[str]) -> PeerConfig:
+        """Return the settings that all peers need to start there."""
         if not self.system.directory:
             return {}
         path = self.test_dir.joinpath(self.system.directory)
@@ -121,40 +115,76 @@ class _ConfigBuilder:
         # and preload the packages that they import.
         return PeerConfig(directory=directory, python_path=list(dict.fromkeys((*python_path, directory))))
 
+    def home_settings(self) -> PeerConfig:
+        """Return the additional settings of a peer that must always start in its home directory."""
+        return PeerConfig(start_in_home=True) if self.system.directory else {}
+
+    def locate_scripts(self, words: Sequence[str]) -> list[str]:
+        """Return a command that finds its Python scripts. In `system.directory`, it already does so as written."""
+        if self.system.directory:
+            return list(words)
+        return _with_script_path(words, self.test_dir, self.import_root)
+
+
+@dataclasses.dataclass(frozen=True)
+class _ConfigBuilder:
+    """Builds each config in layers: defaults, the start directory, then the service. Later layers win."""
+
+    system: ServiceSystem
+    test_dir: Path
+    start_directory: _StartDirectory
+
+    def build(self, defaults: PeerConfig, test_module: str) -> dict[str, PeerConfig]:
+        """Return the settings of all peers. `test_module` is empty under `pytest --simulate`."""
+        common = defaults | self.start_directory.common_settings(defaults["python_path"])
+        configs: dict[str, PeerConfig] = {}
+        for name, service in self.system.services.items():
+            replicas = self.system.peers(name)
+            for peer in replicas:
+                configs[peer] = self._peer_config(common, service, peer, replicas)
+        configs[TEST_PEER] = self._test_peer_config(common, test_module)
+        return configs
+
     def _test_peer_config(self, common: PeerConfig, test_module: str) -> PeerConfig:
         """Configure the test peer like a service whose command is our test runner."""
-        config = common | self._service_settings(self.system.test, TEST_PEER, replicas=(TEST_PEER,))
+        config = self._peer_config(common, self.system.test, TEST_PEER, replicas=(TEST_PEER,))
         published_ports = {peer: list(service.ports) for peer, service in self.system.by_peer.items() if service.ports}
         if published_ports:
             config["forwarded_ports"] = published_ports
         config["preload"] = as_tuple(config.get("preload", ()), "preload")
         return cast("PeerConfig", with_runner(config, EXECUTABLE_KIND, test_module))
 
-    def _service_settings(self, service: Service, peer: str, replicas: Sequence[str]) -> PeerConfig:
+    def _peer_config(self, common: PeerConfig, service: Service, peer: str, replicas: Sequence[str]) -> PeerConfig:
+        """Merge the settings of one peer. Each step replaces whole values, even lists such as `python_path`."""
         command = service_words(service.command(peer, replicas)) if callable(service.command) else service.command
-        config = cast("PeerConfig", dict(service.settings))  # validated later, when the peers are declared
-        config["command"] = self._locate_scripts(command)
+        config = common.copy()
+        config.update(cast("PeerConfig", service.settings))  # validated later, when the peers are declared
+        config["command"] = self.start_directory.locate_scripts(command)
         config.update(_environment(self.system, service, self.test_dir))
-        if service.commands:
-            config["commands"] = {name: self._locate_scripts(words) for name, words in service.commands.items()}
-            config["command_port"] = COMMAND_PORT
-        if service.setup:
-            config["setup"] = [self._locate_scripts(words) for words in service.setup]
+        config.update(self._additional_commands(service))
+        config.update(self._files(service))
         is_preset = service.usual_port is not None  # a ready-made server, such as PostgreSQL
-        if self.system.directory and is_preset:
+        if is_preset:
             # The server's `data` directory must not collide with one in the project.
-            config["start_in_home"] = True
-        files = service.settings.get("files")
-        if isinstance(files, Mapping):
-            config["files"] = {
-                target: _scenario_path(source, self.test_dir) if source else source for target, source in files.items()
-            }
+            config.update(self.start_directory.home_settings())
         return config
 
-    def _locate_scripts(self, words: Sequence[str]) -> list[str]:
-        if self.system.directory:
-            return list(words)
-        return _with_script_path(words, self.test_dir, self.import_root)
+    def _additional_commands(self, service: Service) -> PeerConfig:
+        locate_scripts = self.start_directory.locate_scripts
+        config = PeerConfig()
+        if service.commands:
+            config["commands"] = {name: locate_scripts(words) for name, words in service.commands.items()}
+            config["command_port"] = COMMAND_PORT
+        if service.setup:
+            config["setup"] = [locate_scripts(words) for words in service.setup]
+        return config
+
+    def _files(self, service: Service) -> PeerConfig:
+        files = service.settings.get("files")
+        if not isinstance(files, Mapping):
+            return {}
+        sources = {target: _scenario_path(path, self.test_dir) if path else path for target, path in files.items()}
+        return PeerConfig(files=sources)
 
 
 def _python_path(import_root: Path) -> list[str]:
@@ -190,16 +220,22 @@ def _scenario_path(path: str, test_dir: Path) -> str:
 
 
 def _with_script_path(words: Sequence[str], test_dir: Path, import_root: Path) -> list[str]:
-    """Rewrite the Python script paths in a command, since the command does not start in `test_dir`."""
+    """Rewrite the Python script paths in a command, since the command does not start in `test_dir`.
+
+    With the directories of the example at the top of this module:
+
+        python api.py           becomes   python tests/shop/api.py
+        sh -c 'python api.py'   becomes   sh -c 'python "${PYTHONPATH%%:*}/shop/api.py"'
+    """
 
     def rewrite_script_path(match: re.Match[str]) -> str:
-        script = test_dir.joinpath(match["script"] or "")
+        if match["script"] is None:  # the leading comment
+            return match[0]
+        script = test_dir.joinpath(match["script"])
         if not script.is_file():
             return match[0]
-        # The shell takes `import_root` from the first entry of PYTHONPATH, which keeps absolute paths out
-        # of the scenario.
         python = match["python"]
-        return f'{python}"${{PYTHONPATH%%:*}}/{os.path.relpath(script, import_root)}"'
+        return f'{python}"{_IMPORT_ROOT_IN_SHELL}/{os.path.relpath(script, import_root)}"'
 
     if tuple(words[:2]) == ("sh", "-c"):
         return [_SCRIPT_IN_SHELL.sub(rewrite_script_path, word) for word in words]
