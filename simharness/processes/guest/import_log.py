@@ -1,7 +1,8 @@
 """Record what each shared import does with environment variables.
 
-A template imports modules before the program runs (`sharing.py`), and so before the program can
-change a variable. `ImportLog` records the *actions* of each module, in order:
+A *peer* is a simulated machine. Peers are forked from a *template* process, which imports modules before
+the program runs, and so before the program can change a variable. `ImportLog` records the *actions* of
+each module, in order:
 
     import os                     # Import("os")
     LEVEL = os.getenv("LEVEL")    # Read("LEVEL", None)
@@ -66,10 +67,17 @@ class _LazyImport(NamedTuple):
     attribute: str
     module: str
     earlier_attributes: frozenset[str]
+    """The names that the package had before this import."""
 
 
 class ImportLog:
     """The actions of a template's modules. `actions` is complete once `recording` has ended.
+
+    `ImportWatch` in `sharing.py` owns the log, and enters `recording` once. Inside that block:
+
+    - Its hook on `os.environ` passes each `Read` and `Write` to `add`.
+    - Its import hook calls `add_import` before each import, even if the module is already loaded.
+    - The log itself adds an `Import` for each module that Python loads, and a `Load` for each new library.
 
     Args:
         on_load: Called with each shared library that an import has loaded.
@@ -86,7 +94,11 @@ class ImportLog:
 
     @contextmanager
     def recording(self) -> Iterator[None]:
-        """Track which module is being imported, so that `add` can attribute actions to it."""
+        """Track which module is being imported, so that `add` can attribute actions to it.
+
+        An import may fail inside the block. But if an exception leaves the block, nothing is cleaned up:
+        `importlib` stays patched, and `actions` lacks the lazy attributes. Do not use the log after that.
+        """
         original = _MACHINERY[_LOAD_FUNCTION]
         self._library_loads = LibraryLoads()
 
@@ -121,13 +133,13 @@ class ImportLog:
         for library in self._library_loads.take_new():
             self._on_load(library)
             if self._loading:
-                # Bypass `os.environ`, or the watch would count this as a use of all variables.
+                # Bypass `os.environ`, or `ImportWatch` would count this as a use of all variables.
                 variables = vars(os.environ)["_data"].items()
                 environment = {os.fsdecode(name): os.fsdecode(value) for name, value in variables}
                 self.actions[self._loading[-1]].append(Load(library, environment))
 
     def add_import(self, module: str) -> None:
-        """Record that the running code is about to import a module."""
+        """Record that the running code is about to import a module, possibly for a lazy attribute."""
         self.add(Import(module))
         frame: FrameType | None = sys._getframe()
         while frame is not None and frame.f_code.co_name != "<module>":
@@ -138,13 +150,15 @@ class ImportLog:
     def _note_lazy_import(self, frame: FrameType, module: str) -> None:
         """Remember an import by a running `__getattr__`, if that belongs to a module."""
         code = frame.f_code
+        arguments = [frame.f_locals.get(name) for name in code.co_varnames[: code.co_argcount]]
+        is_top_level_function = code.co_qualname == "__getattr__"
         namespace: dict[str, Any]
-        match [frame.f_locals.get(name) for name in code.co_varnames[: code.co_argcount]]:
-            case [str(attribute)] if code.co_qualname == "__getattr__":
+        match arguments:
+            case [str(attribute)] if is_top_level_function:  # `__getattr__(name)` in the package itself (PEP 562)
                 namespace = frame.f_globals
-            case [ModuleType() as package, str(attribute)]:
+            case [ModuleType() as package, str(attribute)]:  # `__getattr__(self, name)` in a subclass of `ModuleType`
                 namespace = vars(package)
-            case _:
+            case _:  # such as the method of an ordinary object, or a nested function
                 return
         self._lazy_imports.append(_LazyImport(namespace.get("__name__", ""), attribute, module, frozenset(namespace)))
 
