@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
 _LIBC: Final = ctypes.PyDLL(None)
+"""Unlike `CDLL`, `PyDLL` does not release the GIL for a call."""
 _LIBC.memmem.restype = ctypes.c_void_p
 _LIBC.memmem.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_char_p, ctypes.c_size_t)
 _PT_LOAD: Final = 1
@@ -60,7 +61,7 @@ class _LibraryInfo(ctypes.Structure):
         ("name", ctypes.c_char_p),
         ("segments", ctypes.POINTER(_Segment)),
         ("segment_count", ctypes.c_uint16),
-        ("total_loads", ctypes.c_uint64),
+        ("total_loads", ctypes.c_uint64),  # `dlpi_adds`
     )
 
 
@@ -71,28 +72,37 @@ class LibraryLoads:
     """Tells which libraries the process has loaded since the last question, or since this object was created."""
 
     def __init__(self) -> None:
-        self._total_loads = 0
-        self._seen: set[int] = set()
-        """The base addresses of the libraries that were already reported."""
-        self._new: list[Library] = []
-        self._latest_total = 0
-        self._visitor = _Visitor(self._visit)
-        self.take_new()
+        self._platform_loads = _MacosLoads() if sys.platform == "darwin" else _LinuxLoads()
+        self.take_new()  # discard the libraries that are already loaded
 
     def take_new(self) -> list[Library]:
         """Return the new libraries. This is cheap if there are none."""
-        if sys.platform == "darwin":
-            return self._take_new_on_macos()
+        return self._platform_loads.take_new()
+
+
+class _LinuxLoads:
+    """Finds the new libraries that use `getenv`. A *scan* is a call of `dl_iterate_phdr`, which visits each library."""
+
+    def __init__(self) -> None:
+        self._loads_at_previous_scan = 0
+        self._loads_at_current_scan = 0
+        """The linker's count of all loads in the process. If it has not changed, the scan ends at the first library."""
+        self._seen: set[int] = set()
+        """The base addresses of the libraries that were already examined."""
+        self._new: list[Library] = []
+        self._visitor = _Visitor(self._visit)
+
+    def take_new(self) -> list[Library]:
         self._new = []
         _LIBC.dl_iterate_phdr(self._visitor, None)
-        self._total_loads = self._latest_total
+        self._loads_at_previous_scan = self._loads_at_current_scan
         return self._new
 
     def _visit(self, pointer: Any, _size: int, _data: object) -> bool:
         """Note a library if it is new and uses `getenv`. Return True to end the iteration."""
         info = pointer.contents
-        self._latest_total = info.total_loads
-        if info.total_loads == self._total_loads:
+        self._loads_at_current_scan = info.total_loads
+        if info.total_loads == self._loads_at_previous_scan:
             return True
         if info.base in self._seen:
             return False
@@ -107,14 +117,21 @@ class LibraryLoads:
             self._new.append(library)
         return False
 
-    def _take_new_on_macos(self) -> list[Library]:
+
+class _MacosLoads:
+    """Finds the new libraries at the end of dyld's list of images, whether or not they use `getenv`."""
+
+    def __init__(self) -> None:
+        self._next_image_index = 0
+
+    def take_new(self) -> list[Library]:
         _LIBC._dyld_get_image_header.restype = ctypes.c_void_p
         _LIBC.getsectiondata.restype = ctypes.c_void_p
         libraries = []
-        for index in range(self._total_loads, _LIBC._dyld_image_count()):
+        for index in range(self._next_image_index, _LIBC._dyld_image_count()):
             header = ctypes.c_void_p(_LIBC._dyld_get_image_header(index))
             size = ctypes.c_ulong()
             if start := _LIBC.getsectiondata(header, b"__TEXT", b"__cstring", ctypes.byref(size)):
                 libraries.append(Library((range(start, start + size.value),)))
-            self._total_loads = index + 1
+            self._next_image_index = index + 1
         return libraries
