@@ -41,7 +41,11 @@ _MIN_PEERS: Final = 3
 """An indirect probe needs a third member."""
 _SNAPSHOTS_PER_SETTLE_TIME: Final = 10
 _MAX_SETTLE_TIMES: Final = 5
-"""An upper bound on the length of a scenario."""
+"""Snapshots are scheduled for this many settle times, which must cover the longest scenario.
+
+That scenario takes 4.25 settle times: 1 to form the cluster, 0.25 of delay, 1 of outage and 2 after the
+last fault. `NoFlap` has 2 for its faults and 2 for its quiet phase.
+"""
 _OUTAGE_PERCENTS: Final = (100, 50, 30, 20, 10, 1)
 """Outage lengths, relative to the settle time. The longest is first, so that every search has members declared Dead."""
 
@@ -102,19 +106,26 @@ class _MembershipProperty(sim.SimulationMachine):
 
     def __init_subclass__(cls) -> None:
         """Configure a user's subclass. Its own `assertions` are checked in addition to ours."""
-        if cls.__module__ != __name__:
-            if not isinstance(getattr(cls, "member", None), Member):
-                raise TypeError(f"{cls.__qualname__}: set `member = membership.Member(KIND, settle_ms=...)`")
-            for name in ("scenarios", "max_duration_ms", "quiet_ms"):
-                if name in vars(cls):
-                    raise TypeError(f"{cls.__qualname__}: remove `{name}`, which is derived from `member`")
-            if cls.faults.kinds and not issubclass(cls, NoFlap):
-                raise TypeError(f"{cls.__qualname__}: remove `faults`; only `NoFlap` allows for additional faults")
+        is_user_class = cls.__module__ != __name__
+        if is_user_class:
+            cls._check_user_attributes()
             cls._configure()
+        # The base class reads what `_configure` has set, and validates `assertions` before we iterate over them.
         super().__init_subclass__()
         # An inherited template would use the settle time of the parent's member.
         user_assertions = [item for item in cls.assertions if not isinstance(item, _Expectations)]
         cls.assertions = (_Expectations(cls._expect), *user_assertions)
+
+    @classmethod
+    def _check_user_attributes(cls) -> None:
+        """Refuse a wrong subclass. Call this before `_configure`, which sets attributes that a user must not set."""
+        if not isinstance(getattr(cls, "member", None), Member):
+            raise TypeError(f"{cls.__qualname__}: set `member = membership.Member(KIND, settle_ms=...)`")
+        for name in ("scenarios", "max_duration_ms", "quiet_ms"):
+            if name in vars(cls):
+                raise TypeError(f"{cls.__qualname__}: remove `{name}`, which is derived from `member`")
+        if cls.faults.kinds and not issubclass(cls, NoFlap):
+            raise TypeError(f"{cls.__qualname__}: remove `faults`; only `NoFlap` allows for additional faults")
 
     @classmethod
     def _configure(cls) -> None:
@@ -135,7 +146,10 @@ class _MembershipProperty(sim.SimulationMachine):
 
     @classmethod
     def _draw_faults(cls, draw: st.DrawFn, peers: tuple[str, ...], at_ns: int) -> _Faults:
-        """Return the faults of one scenario in chronological order, starting at `at_ns`."""
+        """Return the faults of one scenario in chronological order, starting at `at_ns`.
+
+        If they span more than one settle time, check `_MAX_SETTLE_TIMES`.
+        """
         del draw, peers, at_ns
         return ()
 
