@@ -21,6 +21,7 @@ from simharness.simulator.checks.claims import RULES_HOLD, default_claim, explan
 from simharness.simulator.checks.typo_hint import bounded_kind, recordable_event_kinds, remark
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.process_formats.consistency import STATE_COMPARED
 from simharness.simulator.process_formats.program_events import PROGRAM_FAILED
 from simharness.simulator.process_formats.service_test import TEST_BEGAN
 from simharness.simulator.scenario.assertions import Verdict
@@ -39,7 +40,9 @@ _GUARD_ASSERTIONS: Final = ("stalls_occur", "test_applies")
 _INDENT: Final = " " * LABEL_WIDTH
 
 # These patterns pick lines from the event log without parsing every line as JSON.
-_PROGRAM_REPORT_EVENT: Final = re.compile(rb'\{"kind":"(Program|Mutation"|%s)' % TEST_BEGAN.encode())
+_PROGRAM_REPORT_EVENT: Final = re.compile(
+    rb'\{"kind":"(Program|Mutation"|%s|%s)' % (TEST_BEGAN.encode(), STATE_COMPARED.encode())
+)
 _IGNORED_ERROR_EVENT: Final = re.compile(rb'\{"kind":"(%s)"' % "|".join(IGNORED_KINDS).encode())
 _EVENT_KIND: Final = rb'"event":\{"kind":("(?:[^"\\]|\\.)*")'
 

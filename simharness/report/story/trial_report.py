@@ -5,6 +5,7 @@ the table of what differs, the usual fix, and the rows of what happened. A brief
 """
 
 import re
+from collections import Counter
 from collections.abc import Sequence
 from textwrap import wrap
 from typing import Final, NamedTuple
@@ -93,7 +94,7 @@ class TrialReport(NamedTuple):
     def detail_lines(self, room: int | None = None) -> list[str]:
         """Return the details, in full or for about `room` rows of the screen. The caller indents them."""
         table = table_lines(self.table) if room is None else brief_table_lines(self.table, self.cause.table)
-        lines = [*self.setting, *table, *self._fix_lines()]
+        lines = [*self.setting, *table, *self._fix_lines(_FULL_CHARS if room is None else _DETAIL_CHARS)]
         if room is None:
             lines += self._row_lines(self.rows, _FULL_CHARS)
         elif not self.cause.proof:
@@ -101,12 +102,12 @@ class TrialReport(NamedTuple):
             lines += self._row_lines(_best_rows(self.rows, max(room - used, _MIN_ROWS)), _DETAIL_CHARS)
         return [*map(printable, lines)]
 
-    def _fix_lines(self) -> list[str]:
+    def _fix_lines(self, chars: int) -> list[str]:
         lines = []
         if line := self.cause.line_to_fix:
             place = f"line to fix: {line}"
             text = f"{place}: {line.source}" if line.source else place
-            lines.append(cut(text, max(_DETAIL_CHARS, len(place)), head=len(text)))
+            lines.append(cut(text, max(chars, len(place)), head=len(text)))
         if self.cause.usual_fix:
             label = "usual fix:   "
             lines += wrap(label + self.cause.usual_fix, _DETAIL_CHARS, subsequent_indent=" " * len(label))
@@ -117,14 +118,22 @@ class TrialReport(NamedTuple):
             return []
         columns = self.log.differing_columns
         sender_width = min(max(len(row.sender) for row in rows), _MAX_SENDER_CHARS)
+        file_names = _short_file_names([row.line.file for row in rows if row.line])
         lines = ["what happened, in order:"]
         for row in rows:
             start = f"{_INDENT}{cut(row.sender, sender_width):<{sender_width}}  "
-            place = f"  [{row.line.file.rpartition('/')[2]}:{row.line.line}]" if row.line else ""
+            place = f"  [{file_names[row.line.file]}:{row.line.line}]" if row.line else ""
             lines.append(start + _fit_call(row.text, row.outcome, chars - len(start + place), columns) + place)
         if len(rows) < len(self.rows):
             lines.append(f"{_INDENT}({len(self.rows) - len(rows)} more on the run page)")
         return lines
+
+
+def _short_file_names(paths: Sequence[str]) -> dict[str, str]:
+    """Map each path to its file name. A path stays whole if another path has the same file name."""
+    names = {path: path.rpartition("/")[2] for path in paths}
+    counts = Counter(names.values())
+    return {path: name if counts[name] == 1 else path for path, name in names.items()}
 
 
 def _best_rows(rows: Sequence[ReportRow], count: int) -> list[ReportRow]:

@@ -15,7 +15,7 @@ from simharness.services.consistency.oracle import Oracle
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.consistency import RowDifference
 from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
-from simharness.simulator.process_formats.origins import StatementOrigin
+from simharness.simulator.process_formats.origins import CodeLine, StatementOrigin
 from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, Excuse
 from simharness.simulator.scenario.checks import Event
 from tests.services.consistency.trial_scripts import PAIR, changed, finding, race
@@ -53,6 +53,13 @@ def brief_lines(*differences, rows=()):
 def test_without_origins_a_statement_names_its_request_only_without_doubt(calls, senders):
     sent = {"A": post(0, 100, "/a"), "B": post(10, 50, "/b")}
     assert [listed.sender for listed in calls_of(calls, sent)] == senders
+
+
+def test_files_with_one_name_are_told_apart():
+    paths = ["shop/models/cart.py", "shop/views/cart.py", "shop/tasks.py"]
+    rows = [ReportRow(0, "A", "COMMIT", Rank.ANSWER, line=CodeLine(path, 1, "pay")) for path in paths]
+    places = [line.split()[-1] for line in brief_lines(rows=rows)[-3:]]
+    assert places == ["[shop/models/cart.py:1]", "[shop/views/cart.py:1]", "[tasks.py:1]"]
 
 
 def test_origins_name_requests_and_tell_the_runs_of_a_job_apart():
