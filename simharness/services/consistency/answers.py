@@ -16,6 +16,7 @@ The body of a request that only reads is compared as a table of the state; see `
 import hashlib
 from collections.abc import Callable, Sequence
 from http import HTTPStatus
+from operator import attrgetter
 from typing import Final, NamedTuple
 from urllib.parse import unquote
 
@@ -39,6 +40,11 @@ def answer_text(answer: HttpAnswer) -> str:
     if answer.location and answer.status >= HTTPStatus.MULTIPLE_CHOICES:
         return f"{answer.status} to {http.without_ids(answer.location)}"
     return str(answer.status)
+
+
+def is_server_error(answer: HttpAnswer) -> bool:
+    """Tell whether an answer is a failure, other than a 503 that asks the client to try again."""
+    return is_failure(answer.status) and answer.status != HTTPStatus.SERVICE_UNAVAILABLE
 
 
 def redirects_to_login(request: HttpRequest, answer: HttpAnswer) -> bool:
@@ -95,6 +101,13 @@ class SerialAnswers(NamedTuple):
             for subject in dict.fromkeys(subjects)
         ]
 
+    def answer_forms(self) -> list[Callable[[HttpAnswer], object]]:
+        """Return the parts of an answer that can tell the winner of this race from the loser, the coarsest first."""
+        forms: list[Callable[[HttpAnswer], object]] = [attrgetter("status"), answer_text]
+        if self.is_follower_refused:
+            forms.append(_text_with_body)
+        return forms
+
     def _texts_for_report(self, actual: Answers) -> list[list[str]]:
         """Format the answers of the race, and then of both orders. Show the bodies only if nothing else differs."""
         rows = (actual, self.first_leads, self.second_leads)
@@ -113,8 +126,7 @@ class SerialAnswers(NamedTuple):
         statuses = []
         for index, answer in enumerate(actual):
             serial_statuses = [answers[index].status for answers in self._orders]
-            asks_to_retry = answer.status == HTTPStatus.SERVICE_UNAVAILABLE
-            if is_failure(answer.status) and not asks_to_retry and answer.status not in serial_statuses:
+            if is_server_error(answer) and answer.status not in serial_statuses:
                 statuses.append(answer.status)
         # An exception rarely explains a missing answer, so drop the server errors first.
         statuses.sort(key=lambda status: status == NO_ANSWER)

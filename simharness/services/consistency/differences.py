@@ -10,7 +10,7 @@ it was. The rows that only one state has are then paired up, to say which column
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, Self
 
 from simharness.processes.shared.table_changes import State, TableChanges, TableRow
@@ -139,22 +139,25 @@ def differences(
 
 
 def _wrong_references(actual: State, expected: State) -> Iterator[RowDifference]:
-    """Compare how many rows refer to each new row. Masks make all new ids alike, even if two items share one order.
-
-    A column counts as a reference if all its values in the serial run are ids of new rows in another table.
-    """
+    """Compare how many rows refer to each new row. Masks make all new ids alike, even if two items share one order."""
     new_ids = {table: _new_ids(changes) for table, changes in expected.items()}
     for table, changes in sorted(expected.items()):
         for column in dict.fromkeys(name for row in changes.added for name in row if [name] != changes.key):
             expected_values = _count_values(changes, column)
-            parents = [other for other, ids in new_ids.items() if other != table and ids.issuperset(expected_values)]
             actual_counts = sorted(_count_values(actual.get(table, UNCHANGED), column).values())
             expected_counts = sorted(expected_values.values())
-            if parents and expected_counts and actual_counts != expected_counts:
+            if actual_counts != expected_counts and _are_references(set(expected_values), table, new_ids):
                 name = f"{column} (rows for each id)"
                 yield RowDifference(
                     table=table, key={}, actual={name: str(actual_counts)}, expected={name: str(expected_counts)}
                 )
+
+
+def _are_references(values: set[str], table: str, new_ids: Mapping[str, set[str]]) -> bool:
+    """Tell whether the values that a serial run has written to one column of `table` refer to new rows."""
+    if values & new_ids[table] and len(values - new_ids[table]) <= 1:
+        return True  # a chain, such as revisions with their parents. Only its first row refers to an old row
+    return bool(values) and any(values <= ids for ids in new_ids.values())
 
 
 def _new_ids(changes: TableChanges) -> set[str]:

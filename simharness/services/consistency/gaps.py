@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from fnmatch import fnmatchcase
 
 from simharness.processes.protocols import http
-from simharness.services.consistency.answers import answer_text, redirects_to_login
+from simharness.services.consistency.answers import answer_text, is_server_error, redirects_to_login
 from simharness.services.consistency.fault_points import compared_writes, hold_points
 from simharness.services.consistency.order import Order
 from simharness.services.consistency.serial_runs import SerialRuns
@@ -15,10 +15,13 @@ def has_effect(runs: SerialRuns, position: int) -> bool:
     """Tell whether a request that should write does change the state. One that need not write always passes.
 
     The test may expect a refusal, as for the last seat. That request changes the state if it is sent earlier.
+    A server error is not such a refusal: an earlier request may have left the server broken.
     """
     request = runs.requests[position]
     if _need_not_write(runs, position):
         return True
+    if is_server_error(runs.alone(position).first_answer):
+        return False
     for start in range(position, 0, -1):
         read = runs.serial(Order((position,), start)).first
         (answer,) = read.answers

@@ -9,17 +9,17 @@ subject, so that it no longer fails the trial (`accepted_file.py`).
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from simharness.processes.shared.table_changes import State, TableChanges
-from simharness.services.consistency.answers import SerialAnswers, response_row
+from simharness.services.consistency.answers import Answers, SerialAnswers, response_row
 from simharness.services.consistency.differences import differences
 from simharness.services.consistency.masks import Noise
 from simharness.services.consistency.observation import StateRead, UnhandledError
 from simharness.services.consistency.states import without_ignored
-from simharness.services.shared.consistency_script import is_success
+from simharness.services.shared.consistency_script import HttpAnswer, is_success
 from simharness.simulator.process_formats.consistency import Inconsistency, SerialResult, TrialFault
 
 _MAX_ROWS: Final = 20
@@ -36,6 +36,16 @@ class Allowed(NamedTuple):
     state: State
     after_ms: int = 0
     """How long the serial run had taken when it read the state."""
+    answers: Sequence[HttpAnswer] = ()
+    """For a race, the answer that each request of `order` got in the serial run."""
+
+    def has_successes_of(self, race: Answers, form: Callable[[HttpAnswer], object]) -> bool:
+        """Tell whether each request that succeeded in a race got the same answer here, as compared by `form`."""
+        return all(
+            form(race[index]) == form(serial_answer)
+            for index, serial_answer in zip(self.order, self.answers, strict=True)
+            if is_success(race[index].status)
+        )
 
 
 class Verdict(NamedTuple):
@@ -135,15 +145,27 @@ class Oracle:
     def _compare_states(self, read: StateRead) -> list[SerialResult]:
         """Compare a read with each state that its answers allow, and put the closest match first."""
         state = self.compared_state(read, range(len(self.names)))
-        is_race = len(self.names) > 1
-        fits_answers = _fits_race if is_race else _fits_attempts
         results = []
-        for allowed in self.allowed:
-            if fits_answers(allowed.order, read.statuses):
-                tolerance_seconds = _TIME_TOLERANCE_SECONDS + max(read.after_ms, allowed.after_ms) // 1_000
-                rows = differences(state, allowed.state, self.masks, tolerance_seconds)
-                results.append(SerialResult(order=list(allowed.order), rows=rows))
+        for allowed in self._allowed_by_answers(read):
+            tolerance_seconds = _TIME_TOLERANCE_SECONDS + max(read.after_ms, allowed.after_ms) // 1_000
+            rows = differences(state, allowed.state, self.masks, tolerance_seconds)
+            results.append(SerialResult(order=list(allowed.order), rows=rows))
         return sorted(results, key=lambda result: (len(self._unaccepted_subjects(result)), len(result.rows)))
+
+    def _allowed_by_answers(self, read: StateRead) -> list[Allowed]:
+        """Return the serial results that a client can expect after these answers."""
+        is_race = len(self.names) > 1
+        if not is_race:
+            return [allowed for allowed in self.allowed if _fits_attempts(allowed.order, read.statuses)]
+
+        candidates = [allowed for allowed in self.allowed if _fits_race(allowed.order, read.statuses)]
+        # A client that is told it has the last seat must have it, so a serial run in which that client loses
+        # does not count. If no run has the answers of the race, `SerialAnswers.differences` judges them.
+        forms = self.answers.answer_forms() if self.answers else []
+        for form in forms:
+            if matching := [allowed for allowed in candidates if allowed.has_successes_of(read.answers, form)]:
+                candidates = matching
+        return candidates
 
     def _for_report(self, results: Sequence[SerialResult]) -> list[SerialResult]:
         """Keep the closest result of each order, without the rows that are accepted."""

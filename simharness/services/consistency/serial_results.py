@@ -63,7 +63,7 @@ def _add_serial_orders(oracle: Oracle, runs: SerialRuns, order: Order) -> None:
         settled = _settled_run(runs, serial_order)
         for read in (run.last, settled.last, settled.first):
             sent = indexes[: len(read.answers)]
-            allowed = Allowed(sent, oracle.compared_state(read, sent), read.after_ms)
+            allowed = Allowed(sent, oracle.compared_state(read, sent), read.after_ms, read.answers)
             if allowed not in oracle.allowed:
                 oracle.allowed.append(allowed)
         oracle.errors += [*run.errors, *settled.errors]

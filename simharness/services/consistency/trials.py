@@ -69,7 +69,9 @@ def _find_point(runs: SerialRuns, trial: ConsistencyTrial, saved: TrialFault) ->
     order = Order.of_trial(trial)
     points = hold_points(runs, order) if trial.is_race else fault_points(runs, order.start, saved.kind)
     for point in points:
-        if point.fault.is_at_point_of(saved):
+        # What a fault leaves undone depends on the writes before it, so reordering them moves the point too.
+        is_reordered = not trial.is_race and point.fault.write != saved.write
+        if point.fault.is_at_point_of(saved) and not is_reordered:
             return point
 
     # An edit has changed the statements, and may only have moved the bug.

@@ -49,6 +49,8 @@ def test_a_saved_file_fails_until_the_bug_is_fixed(bank: Path) -> None:
     cases.write_text(cases.read_text().replace("  post(handler)", "  post('unique'), post(handler)"))
     moved = "lambda db: db.execute('DELETE FROM entries') and lost_update(db) or outbox(db)"
     assert replay(moved) == 1, "another position, other statements, and the same bug"
+    swapped = "lambda db: add_entry(db) or lost_update(db)"
+    assert replay(swapped) == 1, "the same statements in another order"
     assert replay("nothing") != 0
     assert replay("row_lock") == 0
 
@@ -82,6 +84,7 @@ def test_each_finding_is_reported_once(bank: Path, test: str, signatures: list[s
     [
         ("test_one_thread", "Inconclusive", "web answered no other request during a write"),
         ("test_tls", "Unfinished", "which use TLS"),
+        at_night("test_broken_after_one_request", "Inconclusive", "POST /leaks_lock #2, which answered 500,"),
         at_night("test_endless_retries", "Unfinished", "Limit the retries"),
         at_night("test_ignores_too_much", "Pass", "changed by no single request: entrys."),
         at_night("test_sqlite[nothing]", "Inconclusive", "succeeded and changed the state"),

@@ -95,7 +95,7 @@ def conductor_accepting(*subjects: str) -> TrialConductor:
         names=["POST /a", "POST /a"],
         accepted=subjects,
         accepted_errors=["KeyError"],
-        allowed=[Allowed((0, 1), {})],
+        allowed=[Allowed((0, 1), {}, answers=served)],
         answers=SerialAnswers(served, served),
     )
     conductor = TrialConductor(oracle=oracle)

@@ -2,7 +2,10 @@
 
 import pytest
 
+from simharness.processes.shared.table_changes import TableChanges
 from simharness.services.consistency.answers import SerialAnswers, redirects_to_login
+from simharness.services.consistency.observation import StateRead
+from simharness.services.consistency.oracle import Allowed, Oracle
 from simharness.services.guest.consistency.replay import Rebinding, Response
 from simharness.services.shared.consistency_script import HttpAnswer, HttpRequest
 
@@ -93,3 +96,25 @@ def test_a_refusal_may_show_only_in_the_body(is_follower_refused) -> None:
 def test_a_reader_may_only_be_told_to_try_again(status, subjects) -> None:
     serial = SerialAnswers(answers(200, 200), answers(200, 200), readers=[1])
     assert [difference.subject for difference in serial.differences(answers(200, status))] == subjects
+
+
+@pytest.mark.parametrize(("owner", "is_allowed"), [("bob", True), ("ann", False)])
+@pytest.mark.parametrize(
+    "serial", [(200, 409), (DONE, 200), (DONE, EXPIRED), (HttpAnswer(200, body=b"yes"), HttpAnswer(200, body=b"no"))]
+)
+def test_the_seat_goes_to_the_client_that_was_told_so(serial, owner, is_allowed) -> None:
+    def seat_of(name: str) -> dict[str, TableChanges]:
+        return {"seats": TableChanges(added=[{"owner": name}])}
+
+    won, lost = answers(*serial)
+    oracle = Oracle(
+        title="POST /ann with POST /bob",
+        names=["POST /ann", "POST /bob"],
+        allowed=[
+            Allowed((0, 1), seat_of("ann"), answers=[won, lost]),
+            Allowed((1, 0), seat_of("bob"), answers=[won, lost]),
+        ],
+        answers=SerialAnswers([won, lost], [lost, won], is_follower_refused=True),
+    )
+    verdict = oracle.judge(StateRead(seat_of(owner), [lost, won]))
+    assert (verdict.inconsistency is None) == is_allowed

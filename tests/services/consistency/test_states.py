@@ -174,6 +174,17 @@ def test_masked_ids_keep_the_number_of_their_references(order_ids, found) -> Non
     assert subjects(state((7, 8), order_ids), serial, masks) == found
 
 
+@pytest.mark.parametrize(("second_parent", "found"), [(7, []), (1, ["revisions.parent (rows for each id)"])])
+def test_masked_ids_do_not_hide_a_fork_in_a_chain(second_parent, found) -> None:
+    def state(parents: dict[int, int]) -> State:
+        rows = [{"id": number, "parent": parent} for number, parent in parents.items()]
+        return {"revisions": TableChanges(added=rows, key=["id"])}
+
+    serial = state({2: 1, 3: 2})
+    masks = learn_masks(serial, state({5: 1, 6: 5}))
+    assert subjects(state({7: 1, 8: second_parent}), serial, masks) == found
+
+
 def test_a_lone_surrogate_is_escaped() -> None:
     (row,) = differences(
         change([], [{"id": 1, "doc": r'{"\ud83d": "\ud83d"}'}]), change([], [{"id": 1, "doc": "{}"}]), ()

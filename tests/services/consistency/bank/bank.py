@@ -116,6 +116,10 @@ def process_lock(db):
         lost_update(db)
 
 
+def leaks_lock(db):
+    return lost_update(db) if LOCK.acquire(timeout=1) else 500
+
+
 def row_lock(db):
     db.execute("BEGIN" if URL else "BEGIN IMMEDIATE")
     lost_update(db, "FOR UPDATE" if URL else "")

@@ -62,6 +62,14 @@ def test_accepts_one_of_two(world):
 
 
 @sim.test(ON_SQLITE)
+def test_broken_after_one_request(world):
+    with world.check_consistency():
+        post("leaks_lock")
+        with suppress(OSError):
+            post("leaks_lock")
+
+
+@sim.test(ON_SQLITE)
 def test_accepts_too_much(world):
     with world.check_consistency():
         post("lost_update")
