@@ -5,10 +5,11 @@ The first row is the heading. Each other row has a name, the value in the trial,
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import combinations
 from typing import Final, NamedTuple
 
 from simharness.report.story.requests import abbreviated
-from simharness.report.story.short_text import COLUMNS, cut
+from simharness.report.story.short_text import COLUMNS
 from simharness.search.coverage.fault_coverage import counted
 from simharness.search.findings.sql_text import mentions
 from simharness.simulator.process_formats.consistency import Inconsistency, RowDifference
@@ -133,18 +134,29 @@ def _narrowed(widths: Sequence[int], names: Sequence[str]) -> list[int]:
 
 
 def _cut_values(values: Sequence[str], widths: Sequence[int]) -> list[str]:
-    """Cut the values of one row. If different ones would then look equal, show them from their first difference."""
-    narrowest = min(widths)
-    looks = Counter(cut(value, narrowest) for value in dict.fromkeys(values))
-    alike = [value for value in values if looks[cut(value, narrowest)] > 1]
-    start = _common_length(alike)
+    """Cut the values of one row that do not fit. They all start at the same position, so that they can be compared."""
+    exceeded_widths = [width for value, width in zip(values, widths, strict=True) if len(value) > width]
+    if not exceeded_widths:
+        return [*values]
+    start = _excerpt_start(values, chars=min(exceeded_widths) - 2 * len("..."))
     cells = []
     for value, width in zip(values, widths, strict=True):
-        if value in alike and len(value) > width:
-            cells.append(f"...{cut(value[start:], width - len('...'))}")
-        else:
-            cells.append(cut(value, width))
+        excerpt = value
+        if len(value) > width and start > len("..."):
+            excerpt = f"...{value[start:]}"
+        cells.append(excerpt if len(excerpt) <= width else f"{excerpt[: width - len('...')]}...")
     return cells
+
+
+def _excerpt_start(values: Sequence[str], chars: int) -> int:
+    """Return the start of the excerpt that tells the most values apart.
+
+    The difference is in its middle. Without common text before it, an insertion would look like a longer excerpt.
+    """
+    long_values = {value for value in values if len(value) > chars}
+    differences = [_common_length(pair) for pair in combinations(long_values, 2)]
+    starts = sorted(max(position - chars // 2, 0) for position in differences)
+    return max(starts, key=lambda start: len({value[start : start + chars] for value in long_values}), default=0)
 
 
 def _common_length(values: Sequence[str]) -> int:

@@ -2,6 +2,7 @@
 
 import pytest
 
+from simharness.report.story.difference_table import brief_table_lines
 from simharness.report.story.short_text import height
 from simharness.report.story.trial_report import TrialReport
 from simharness.report.story.trial_rows import Rank, ReportRow, rows_of
@@ -153,7 +154,23 @@ def test_a_short_report_names_the_whole_column(key, column):
 
 def test_a_short_report_shows_where_long_values_differ():
     row = changed("t", "n", actual="news".center(90, "/"), expected="blog".center(90, "/"))
-    assert any("...news" in line and "...blog" in line for line in brief_lines(row))
+    assert any("/news/" in line and "/blog/" in line for line in brief_lines(row))
+
+
+@pytest.mark.parametrize(
+    ("values", "parts"),
+    [
+        pytest.param(["~/a/b/c", "~/a/c", "~/a/c"], ["/a/b/c", "/a/c", "/a/c"], id="an insertion"),
+        pytest.param(["~old~1", "~new~2", "-"], ["old", "new", "-"], id="the ends differ too"),
+        pytest.param(["NULL", "-", "~old~", "~new~"], ["NULL", "-", "old", "new"], id="short values"),
+    ],
+)
+def test_cut_values_show_their_first_difference_in_context(values, parts):
+    row = ["t.n", *(value.replace("~", "x" * 90) for value in values)]
+    lines = brief_table_lines([["heading"] * len(row), row], "t")
+    _, *cells = lines[-1].split()
+    assert all(part in cell for part, cell in zip(parts, cells, strict=True))
+    assert height(lines) == 2
 
 
 def test_equal_rows_are_counted():
