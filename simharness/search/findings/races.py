@@ -32,17 +32,25 @@ class MissedWrite(NamedTuple):
 
 
 def missed_writes(log: TrialLog) -> list[MissedWrite]:
-    """Return all missed writes, in the order of their reads. A read that keeps its rows locked misses none."""
+    """Return all missed writes, in the order of their reads."""
     writes = [call for call in log.calls if call.has_effect]
+    inserts = [call for call in writes if call.verb == "INSERT"]
     missed = []
     for read in log.calls:
-        if not read.is_read or (read.request.keeps_locks and sql_text.LOCKS_ROWS.search(read.text)):
+        if not read.is_read:
             continue
-        for write in writes:
+        possible_writes = writes
+        if _is_locking_read(read):  # it protects the rows that it finds, but cannot lock an absent row
+            possible_writes = inserts if read.has_no_rows else []
+        for write in possible_writes:
             is_later = write.committed_ns is not None and write.committed_ns > read.at_ns
             if is_later and write.sender != read.sender and _can_change_result(write, read):
                 missed.append(MissedWrite(read, write))
     return missed
+
+
+def _is_locking_read(read: Call) -> bool:
+    return read.request.keeps_locks and sql_text.LOCKS_ROWS.search(read.text) is not None
 
 
 def _can_change_result(write: Call, read: Call) -> bool:
@@ -265,6 +273,9 @@ def check_then_insert(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | N
             if insert.verb == "INSERT" and insert.table == check.table and _explains_failure(log, insert, check):
                 table = insert.table
                 columns = [*check.equalities]
+                fix = "rely on a unique constraint and handle its conflict, or take a lock before the check."
+                if _is_locking_read(check):
+                    fix += " The check finds no row, so it locks none."
                 return Cause(
                     anomaly=Anomaly.CHECK_THEN_INSERT,
                     table=table,
@@ -275,7 +286,7 @@ def check_then_insert(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | N
                         proof_step(insert, "inserts too" if insert.has_effect else "tries to insert too", columns),
                     ),
                     line_to_fix=check.line,
-                    usual_fix="rely on a unique constraint and handle its conflict, or take a lock before the check.",
+                    usual_fix=fix,
                 )
     return None
 
@@ -301,6 +312,8 @@ def _explains_failure(log: TrialLog, insert: Call, check: Call) -> bool:
 
 def stale_read(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
     """Recognise a sender that acts on what it has read, although another sender has changed it."""
+    # A worker polls an empty queue with a locking read, and is right to act on the job that it finds later.
+    missed = [miss for miss in missed if not _is_locking_read(miss.read)]
     differs_in_sql = _differs_in_sql(log)
     tables = log.differing_tables
     affected_tables = {table_name(row.table) for row in log.all_differences}

@@ -109,6 +109,24 @@ def test_without_proof_there_is_no_name(log):
     assert (cause.anomaly, cause.proof) == (None, ())
 
 
+def test_a_locking_check_does_not_protect_an_absent_row():
+    script = "1 BEGIN" + DUPLICATE.replace(" ->", " FOR UPDATE ->") + "1 COMMIT"
+    cause = cause_of(race(script, extra("t")))
+    assert (cause.title, cause.line_to_fix.line) == ("Check-then-insert on t", 2)
+    assert "locks none" in cause.usual_fix
+
+
+def test_a_locking_poll_is_not_a_stale_read():
+    script = """
+        1 BEGIN
+        1 SELECT id FROM jobs FOR UPDATE SKIP LOCKED -> SELECT 0
+        1 COMMIT
+        2 INSERT INTO jobs VALUES (1)
+        1 INSERT INTO gifts VALUES (1)
+    """
+    assert cause_of(race(script, extra("gifts"))).anomaly is None
+
+
 def test_a_statement_without_rows_is_still_sql():
     log = crash(PAID_ALONE, missing("parcels"))
     schema = Request("web", "db", 90, "CREATE TABLE t (n)", RequestEffect.WRITE, arrived_at_ns=91, replied_at_ns=92)
