@@ -343,11 +343,28 @@ def stale_read(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
     # The first harmful action matters, and the last read before it.
     suspect = min(suspects, key=lambda miss: (actions[miss].at_ns, -miss.read.at_ns))
     action = actions[suspect]
+    if _can_miss_new_row(log, action, suspect.read):
+        return None  # the write may be wrong even though nothing stale went into it
     if suspect.read.is_sql:
         fix = "lock the row when reading it, repeat the condition in the write, or use SERIALIZABLE."
     else:
         fix = "decide by the reply to one atomic command, or WATCH the key before reading it."
     return _stale_read_cause(log, suspect, action, f"still {write_action(action)}", fix)
+
+
+def _can_miss_new_row(log: TrialLog, write: Call, read: Call) -> bool:
+    """Tell whether a write searches for its own rows while another sender's INSERT of such a row is uncommitted.
+
+    In PostgreSQL, the write skips that row even if it waits for the other transaction.
+    """
+    targets_rows_read = bool(write.equalities.items() & read.equalities.items())
+    if write.verb not in ("UPDATE", "DELETE") or targets_rows_read:
+        return False
+    for call in log.calls[: log.calls.index(write)]:
+        commits_later = call.committed_ns is not None and call.committed_ns > write.request.sent_at_ns
+        if call.verb == "INSERT" and call.sender != write.sender and commits_later and _can_change_result(call, write):
+            return True
+    return False
 
 
 def _is_same_row(missed: MissedWrite) -> bool:

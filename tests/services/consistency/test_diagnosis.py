@@ -127,6 +127,26 @@ def test_a_locking_poll_is_not_a_stale_read():
     assert cause_of(race(script, extra("gifts"))).anomaly is None
 
 
+@pytest.mark.parametrize(
+    ("ending", "anomaly"),
+    [
+        ("1 UPDATE t SET m = 2 WHERE path LIKE 'a%'\n2 COMMIT", None),
+        ("1 DELETE FROM t WHERE parent = 1\n2 COMMIT", None),
+        ("1 DELETE FROM t WHERE parent = 7\n2 COMMIT", "stale read"),
+        ("1 DELETE FROM t WHERE id = 1\n2 COMMIT", "stale read"),
+        ("2 COMMIT\n1 DELETE FROM t WHERE parent = 1", "stale read"),
+    ],
+)
+def test_a_read_is_not_blamed_if_the_write_itself_can_miss_a_row(ending, anomaly):
+    script = """
+        1 SELECT * FROM t WHERE id = 1
+        2 BEGIN
+        2 UPDATE t SET n = n + 1 WHERE id = 1
+        2 INSERT INTO t (parent, path) VALUES (1, 'ab')
+    """
+    assert cause_of(race(script + ending, extra("t"))).anomaly == anomaly
+
+
 def test_a_statement_without_rows_is_still_sql():
     log = crash(PAID_ALONE, missing("parcels"))
     schema = Request("web", "db", 90, "CREATE TABLE t (n)", RequestEffect.WRITE, arrived_at_ns=91, replied_at_ns=92)
