@@ -394,18 +394,27 @@ def _servers(log: TrialLog) -> set[str]:
     return {request.server for request in log.http_requests.values()}
 
 
+def _is_same_read(one: Call, other: Call) -> bool:
+    return (one.sender, one.text, one.reply) == (other.sender, other.text, other.reply)
+
+
 def _stale_read_cause(log: TrialLog, missed: MissedWrite, last: Call, last_action: str, usual_fix: str) -> Cause:
     table = general_name(missed.write)
     columns = log.differing_columns
+    # We cannot tell which result of a repeated query the sender has used, but a lock at the first protects them all.
+    first_read = next(call for call in log.calls if _is_same_read(call, missed.read))
+    read_steps = [proof_step(first_read, f"reads {table}", columns)]
+    if first_read.line != missed.read.line:
+        read_steps.append(proof_step(missed.read, "reads the same again", columns))
     return Cause(
         anomaly=Anomaly.STALE_READ,
         table=table,
         title=f"Stale read of {table}",
         proof=(
-            proof_step(missed.read, f"reads {table}", columns),
+            *read_steps,
             proof_step(missed.write, write_action(missed.write), columns),
             proof_step(last, last_action, columns),
         ),
-        line_to_fix=missed.read.line,
+        line_to_fix=first_read.line,
         usual_fix=usual_fix,
     )
