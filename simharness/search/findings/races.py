@@ -316,16 +316,7 @@ def stale_read(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
     missed = [miss for miss in missed if not _is_locking_read(miss.read)]
     differs_in_sql = _differs_in_sql(log)
     tables = log.differing_tables
-    affected_tables = {table_name(row.table) for row in log.all_differences}
-
-    def is_harmful(call: Call) -> bool:
-        if differs_in_sql:
-            return call.is_write and call.committed_ns is not None and call.table in affected_tables
-        if _has_failure(log):
-            return is_rejected(log, call)
-        return call.has_effect
-
-    harmful = {call for call in log.calls if is_harmful(call)}
+    harmful = _harmful_calls(log)
     actions: dict[MissedWrite, Call] = {}  # the reader's first harmful call after each missed write
     for miss in missed:
         if later := [call for call in _later_calls(log, miss) if call in harmful]:
@@ -350,6 +341,16 @@ def stale_read(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
     else:
         fix = "decide by the reply to one atomic command, or WATCH the key before reading it."
     return _stale_read_cause(log, suspect, action, f"still {write_action(action)}", fix)
+
+
+def _harmful_calls(log: TrialLog) -> set[Call]:
+    """Return the writes that can account for the failed trial."""
+    if _differs_in_sql(log):
+        tables = {table_name(row.table) for row in log.all_differences}
+        return {call for call in log.calls if call.is_write and call.committed_ns is not None and call.table in tables}
+    if _has_failure(log):
+        return {call for call in log.calls if is_rejected(log, call)}
+    return {call for call in log.calls if call.has_effect}
 
 
 def _can_miss_new_row(log: TrialLog, write: Call, read: Call) -> bool:

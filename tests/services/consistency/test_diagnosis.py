@@ -77,9 +77,6 @@ N = changed("t", "n")
         (race(DUPLICATE, error="UNIQUE constraint failed: t.name"), "Check-then-insert on t", [1, 2, 3], 1),
         (race(STALE, extra("gifts")), "Stale read of tokens", [1, 2, 3], 1),
         (race(STALE), "Stale read of tokens", [1, 2, 3], 1),
-        (race("1 SELECT used FROM tokens WHERE id = 1" + STALE), "Stale read of tokens", [1, 2, 3, 4], 1),
-        (race("1 SELECT used FROM tokens WHERE id = 1 -> SELECT 0" + STALE), "Stale read of tokens", [2, 3, 4], 2),
-        (race("1 SELECT * FROM tokens" + STALE), "Stale read of tokens", [2, 3, 4], 2),
         (race(SKEW, changed("response to GET /sum", "body")), "Stale read of t", [1, 2, 4], 1),
         (crash(PAID_ALONE, missing("parcels")), "Partial write in POST /a", [1], 1),
         (crash(STARTS_OVER, extra("orders")), "Partial write in POST /a", [1, 3], 1),
@@ -110,6 +107,20 @@ def test_an_anomaly_has_its_name_its_proof_and_its_line(log, title, lines, line_
 def test_without_proof_there_is_no_name(log):
     cause = cause_of(log)
     assert (cause.anomaly, cause.proof) == (None, ())
+
+
+@pytest.mark.parametrize(
+    ("earlier_read", "lines"),
+    [
+        pytest.param("1 SELECT used FROM tokens WHERE id = 1", [1, 2, 3, 4], id="the same read"),
+        pytest.param("1 SELECT used FROM tokens WHERE id = 1 -> SELECT 0", [2, 3, 4], id="another result"),
+        pytest.param("1 SELECT * FROM tokens", [2, 3, 4], id="another query"),
+    ],
+)
+def test_the_first_of_two_identical_stale_reads_is_the_line_to_fix(earlier_read, lines):
+    cause = cause_of(race(earlier_read + STALE))
+    assert [step.line.line for step in cause.proof] == lines
+    assert cause.line_to_fix.line == lines[0]
 
 
 def test_a_locking_check_does_not_protect_an_absent_row():
