@@ -32,17 +32,25 @@ class MissedWrite(NamedTuple):
 
 
 def missed_writes(log: TrialLog) -> list[MissedWrite]:
-    """Return all missed writes, in the order of their reads. A read that keeps its rows locked misses none."""
+    """Return all missed writes, in the order of their reads."""
     writes = [call for call in log.calls if call.has_effect]
+    inserts = [call for call in writes if call.verb == "INSERT"]
     missed = []
     for read in log.calls:
-        if not read.is_read or (read.request.keeps_locks and sql_text.LOCKS_ROWS.search(read.text)):
+        if not read.is_read:
             continue
-        for write in writes:
+        possible_writes = writes
+        if _is_locking_read(read):  # it protects the rows that it finds, but cannot lock an absent row
+            possible_writes = inserts if read.has_no_rows else []
+        for write in possible_writes:
             is_later = write.committed_ns is not None and write.committed_ns > read.at_ns
             if is_later and write.sender != read.sender and _can_change_result(write, read):
                 missed.append(MissedWrite(read, write))
     return missed
+
+
+def _is_locking_read(read: Call) -> bool:
+    return read.request.keeps_locks and sql_text.LOCKS_ROWS.search(read.text) is not None
 
 
 def _can_change_result(write: Call, read: Call) -> bool:
@@ -265,6 +273,9 @@ def check_then_insert(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | N
             if insert.verb == "INSERT" and insert.table == check.table and _explains_failure(log, insert, check):
                 table = insert.table
                 columns = [*check.equalities]
+                fix = "rely on a unique constraint and handle its conflict, or take a lock before the check."
+                if _is_locking_read(check):
+                    fix += " The check finds no row, so it locks none."
                 return Cause(
                     anomaly=Anomaly.CHECK_THEN_INSERT,
                     table=table,
@@ -275,7 +286,7 @@ def check_then_insert(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | N
                         proof_step(insert, "inserts too" if insert.has_effect else "tries to insert too", columns),
                     ),
                     line_to_fix=check.line,
-                    usual_fix="rely on a unique constraint and handle its conflict, or take a lock before the check.",
+                    usual_fix=fix,
                 )
     return None
 
@@ -301,18 +312,11 @@ def _explains_failure(log: TrialLog, insert: Call, check: Call) -> bool:
 
 def stale_read(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
     """Recognise a sender that acts on what it has read, although another sender has changed it."""
+    # A worker polls an empty queue with a locking read, and is right to act on the job that it finds later.
+    missed = [miss for miss in missed if not _is_locking_read(miss.read)]
     differs_in_sql = _differs_in_sql(log)
     tables = log.differing_tables
-    affected_tables = {table_name(row.table) for row in log.all_differences}
-
-    def is_harmful(call: Call) -> bool:
-        if differs_in_sql:
-            return call.is_write and call.committed_ns is not None and call.table in affected_tables
-        if _has_failure(log):
-            return is_rejected(log, call)
-        return call.has_effect
-
-    harmful = {call for call in log.calls if is_harmful(call)}
+    harmful = _harmful_calls(log)
     actions: dict[MissedWrite, Call] = {}  # the reader's first harmful call after each missed write
     for miss in missed:
         if later := [call for call in _later_calls(log, miss) if call in harmful]:
@@ -330,11 +334,38 @@ def stale_read(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
     # The first harmful action matters, and the last read before it.
     suspect = min(suspects, key=lambda miss: (actions[miss].at_ns, -miss.read.at_ns))
     action = actions[suspect]
+    if _can_miss_new_row(log, action, suspect.read):
+        return None  # the write may be wrong even though nothing stale went into it
     if suspect.read.is_sql:
         fix = "lock the row when reading it, repeat the condition in the write, or use SERIALIZABLE."
     else:
         fix = "decide by the reply to one atomic command, or WATCH the key before reading it."
     return _stale_read_cause(log, suspect, action, f"still {write_action(action)}", fix)
+
+
+def _harmful_calls(log: TrialLog) -> set[Call]:
+    """Return the writes that can account for the failed trial."""
+    if _differs_in_sql(log):
+        tables = {table_name(row.table) for row in log.all_differences}
+        return {call for call in log.calls if call.is_write and call.committed_ns is not None and call.table in tables}
+    if _has_failure(log):
+        return {call for call in log.calls if is_rejected(log, call)}
+    return {call for call in log.calls if call.has_effect}
+
+
+def _can_miss_new_row(log: TrialLog, write: Call, read: Call) -> bool:
+    """Tell whether a write searches for its own rows while another sender's INSERT of such a row is uncommitted.
+
+    In PostgreSQL, the write skips that row even if it waits for the other transaction.
+    """
+    targets_rows_read = bool(write.equalities.items() & read.equalities.items())
+    if write.verb not in ("UPDATE", "DELETE") or targets_rows_read:
+        return False
+    for call in log.calls[: log.calls.index(write)]:
+        commits_later = call.committed_ns is not None and call.committed_ns > write.request.sent_at_ns
+        if call.verb == "INSERT" and call.sender != write.sender and commits_later and _can_change_result(call, write):
+            return True
+    return False
 
 
 def _is_same_row(missed: MissedWrite) -> bool:
@@ -364,18 +395,27 @@ def _servers(log: TrialLog) -> set[str]:
     return {request.server for request in log.http_requests.values()}
 
 
+def _is_same_read(one: Call, other: Call) -> bool:
+    return (one.sender, one.text, one.reply) == (other.sender, other.text, other.reply)
+
+
 def _stale_read_cause(log: TrialLog, missed: MissedWrite, last: Call, last_action: str, usual_fix: str) -> Cause:
     table = general_name(missed.write)
     columns = log.differing_columns
+    # We cannot tell which result of a repeated query the sender has used, but a lock at the first protects them all.
+    first_read = next(call for call in log.calls if _is_same_read(call, missed.read))
+    read_steps = [proof_step(first_read, f"reads {table}", columns)]
+    if first_read.line != missed.read.line:
+        read_steps.append(proof_step(missed.read, "reads the same again", columns))
     return Cause(
         anomaly=Anomaly.STALE_READ,
         table=table,
         title=f"Stale read of {table}",
         proof=(
-            proof_step(missed.read, f"reads {table}", columns),
+            *read_steps,
             proof_step(missed.write, write_action(missed.write), columns),
             proof_step(last, last_action, columns),
         ),
-        line_to_fix=missed.read.line,
+        line_to_fix=first_read.line,
         usual_fix=usual_fix,
     )

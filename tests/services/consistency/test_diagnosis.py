@@ -109,6 +109,58 @@ def test_without_proof_there_is_no_name(log):
     assert (cause.anomaly, cause.proof) == (None, ())
 
 
+@pytest.mark.parametrize(
+    ("earlier_read", "lines"),
+    [
+        pytest.param("1 SELECT used FROM tokens WHERE id = 1", [1, 2, 3, 4], id="the same read"),
+        pytest.param("1 SELECT used FROM tokens WHERE id = 1 -> SELECT 0", [2, 3, 4], id="another result"),
+        pytest.param("1 SELECT * FROM tokens", [2, 3, 4], id="another query"),
+    ],
+)
+def test_the_first_of_two_identical_stale_reads_is_the_line_to_fix(earlier_read, lines):
+    cause = cause_of(race(earlier_read + STALE))
+    assert [step.line.line for step in cause.proof] == lines
+    assert cause.line_to_fix.line == lines[0]
+
+
+def test_a_locking_check_does_not_protect_an_absent_row():
+    script = "1 BEGIN" + DUPLICATE.replace(" ->", " FOR UPDATE ->") + "1 COMMIT"
+    cause = cause_of(race(script, extra("t")))
+    assert (cause.title, cause.line_to_fix.line) == ("Check-then-insert on t", 2)
+    assert "locks none" in cause.usual_fix
+
+
+def test_a_locking_poll_is_not_a_stale_read():
+    script = """
+        1 BEGIN
+        1 SELECT id FROM jobs FOR UPDATE SKIP LOCKED -> SELECT 0
+        1 COMMIT
+        2 INSERT INTO jobs VALUES (1)
+        1 INSERT INTO gifts VALUES (1)
+    """
+    assert cause_of(race(script, extra("gifts"))).anomaly is None
+
+
+@pytest.mark.parametrize(
+    ("ending", "anomaly"),
+    [
+        ("1 UPDATE t SET m = 2 WHERE path LIKE 'a%'\n2 COMMIT", None),
+        ("1 DELETE FROM t WHERE parent = 1\n2 COMMIT", None),
+        ("1 DELETE FROM t WHERE parent = 7\n2 COMMIT", "stale read"),
+        ("1 DELETE FROM t WHERE id = 1\n2 COMMIT", "stale read"),
+        ("2 COMMIT\n1 DELETE FROM t WHERE parent = 1", "stale read"),
+    ],
+)
+def test_a_read_is_not_blamed_if_the_write_itself_can_miss_a_row(ending, anomaly):
+    script = """
+        1 SELECT * FROM t WHERE id = 1
+        2 BEGIN
+        2 UPDATE t SET n = n + 1 WHERE id = 1
+        2 INSERT INTO t (parent, path) VALUES (1, 'ab')
+    """
+    assert cause_of(race(script + ending, extra("t"))).anomaly == anomaly
+
+
 def test_a_statement_without_rows_is_still_sql():
     log = crash(PAID_ALONE, missing("parcels"))
     schema = Request("web", "db", 90, "CREATE TABLE t (n)", RequestEffect.WRITE, arrived_at_ns=91, replied_at_ns=92)
