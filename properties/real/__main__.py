@@ -63,7 +63,8 @@ def check_fixes(entry: Entry) -> int:
         venv = environment(
             f"{entry.name}-{patch.parent.name}-patched", entry.dependencies, [patch], python=entry.python
         )
-        venv.run("fixed", "python", "-m", "simharness", "run", patch.with_name("scenario.toml"), cwd=entry.folder)
+        scenario_files = sorted(patch.parent.glob("*.toml"))
+        venv.run("fixed", "python", "-m", "simharness", "run", *scenario_files, cwd=entry.folder)
     fixed_upstream = [finding for finding in entry.findings if finding.fixed_in]
     for finding in fixed_upstream:
         # Search instead of replaying, because a saved scenario refers to source lines of the faulty release.
