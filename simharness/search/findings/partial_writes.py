@@ -12,6 +12,7 @@ from simharness.simulator.process_formats.origins import CodeLine
 
 _FAULT_ACTIONS: Final = {
     "crash": "crashes",
+    "crash_before": "crashes",
     "lose_reply": "loses the reply",
     "lose_request": "loses its connection",
 }

@@ -36,6 +36,7 @@ _VARIANTS: Final[Mapping[tuple[Disturbance, str], FaultVariant]] = {
     ("crash", "reply"): FaultVariant.DIES_AFTER,
     ("crash", "statement"): FaultVariant.DIES_BEFORE,
     ("crash", "change"): FaultVariant.DIES_BEFORE,
+    ("crash_before", "request"): FaultVariant.DIES_BEFORE,
 }
 """By the kind of fault and the type of site."""
 
@@ -81,7 +82,7 @@ def has_background_work(runs: SerialRuns, order: Order) -> bool:
     """Tell whether a service may write after the answer to one of these requests. A worker that polls counts too."""
     for position in order.requests:
         run = runs.alone(position)
-        if any(visit.is_write and run.is_background(visit) for visit in _compared_visits(run, runs.options)):
+        if any(visit.is_write and run.is_background(visit) for visit in compared_visits(run, runs.options)):
             return True
     return False
 
@@ -93,10 +94,10 @@ def is_sql(site: Site, options: CheckOptions) -> bool:
 
 def compared_writes(run: Observation, options: CheckOptions) -> list[Visit]:
     """Return the writes of a run that the check might notice."""
-    return [visit for visit in _compared_visits(run, options) if visit.is_write]
+    return [visit for visit in compared_visits(run, options) if visit.is_write]
 
 
-def _compared_visits(run: Observation, options: CheckOptions) -> list[Visit]:
+def compared_visits(run: Observation, options: CheckOptions) -> list[Visit]:
     """Leave out the file changes that cannot matter, such as those of a log file."""
     peers_with_sqlite = {visit.interaction.peer for visit in run.visits if visit.interaction.site.type == "statement"}
     visits = []
@@ -131,7 +132,7 @@ def _points(
     to find the nearest point at another site. Counting differently can therefore move the faults of old files.
     """
     faults_began = _faults_began_for_all_services(runs, run) if may_hit_any_service else run.block
-    compared = set(_compared_visits(run, runs.options))
+    compared = set(compared_visits(run, runs.options))
     earlier_write_points = 0
     for visit in filter(compared.__contains__, visits):
         site = visit.interaction.site

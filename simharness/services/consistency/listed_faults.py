@@ -3,11 +3,15 @@
 A fault inside a transaction only rolls it back, so faults hit *durable* writes: commits, writes
 outside a transaction, and messages. Each first loses its reply. That trial shows whether a crash and
 a lost request can leave any other data there.
+
+A service must crash between any two of its durable writes. It crashes before each SQLite statement
+or file change, and after each reply. That leaves the time between a write without a reply and the
+next message, so it also crashes before such a message.
 """
 
 from collections.abc import Sequence
 
-from simharness.services.consistency.fault_points import fault_points
+from simharness.services.consistency.fault_points import compared_visits, fault_points
 from simharness.services.consistency.observation import Visit
 from simharness.services.consistency.serial_runs import SerialRuns
 from simharness.simulator.process_formats.consistency import Disturbance, TrialFault
@@ -15,10 +19,38 @@ from simharness.simulator.process_formats.service_test import TEST_PEER
 
 
 def first_faults(runs: SerialRuns, position: int) -> list[TrialFault]:
-    """Return the lost replies of a request, and the other faults at the writes that have no reply."""
+    """Return the lost replies of a request, and the other faults at and after the writes that have no reply."""
     lost_replies = _durable_faults(runs, position, "lose_reply")
     others = [fault for fault in _other_faults(runs, position) if not any(map(fault.is_at_point_of, lost_replies))]
-    return lost_replies + others
+    messages = messages_after_unanswered_writes(compared_visits(runs.alone(position), runs.options))
+    crashes = [point.fault for point in fault_points(runs, position, "crash_before") if point.visit in messages]
+    return lost_replies + others + crashes
+
+
+def messages_after_unanswered_writes(visits: Sequence[Visit]) -> list[Visit]:
+    """Return each durable message whose sender has had no reply since its previous write."""
+    messages = []
+    unanswered_by_peer: dict[str, Visit] = {}
+    for visit in visits:
+        interaction = visit.interaction
+        site_type = interaction.site.type
+        is_uncommitted_message = interaction.is_uncommitted and site_type != "statement"
+        if is_uncommitted_message or not interaction.effect.can_write:
+            continue
+        if site_type == "reply":
+            unanswered_by_peer.pop(interaction.other_peer, None)
+            continue
+        previous = unanswered_by_peer.get(interaction.peer)
+        if site_type == "request" and previous and not _is_pipelined(previous, visit):
+            messages.append(visit)
+        unanswered_by_peer[interaction.peer] = visit
+    return messages
+
+
+def _is_pipelined(previous: Visit, message: Visit) -> bool:
+    """Tell whether a message leaves together with the previous write, so that a crash would lose both."""
+    is_same_connection = previous.interaction.site.type == "request" and previous.connection == message.connection
+    return is_same_connection and previous.after_ms == message.after_ms
 
 
 def faults_after_lost_reply(

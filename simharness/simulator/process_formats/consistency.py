@@ -26,13 +26,14 @@ TIMEOUT_FACTOR: Final = 10
 NO_ANSWER: Final = 0
 """Stands in for the HTTP status of a request that got no response."""
 
-Disturbance = Literal["hold", "lose_reply", "lose_request", "crash"]
+Disturbance = Literal["hold", "lose_reply", "lose_request", "crash", "crash_before"]
 
 
 class TrialFault(msgspec.Struct, frozen=True, kw_only=True):
     """How a trial disturbs its first request at one of the request's statements or messages.
 
     A `hold` suspends the request just before that point, so that the second request can overtake it.
+    A `crash` comes after a message, but before a SQLite statement or a file change. `crash_before` prevents a message.
     """
 
     kind: Disturbance
@@ -54,6 +55,7 @@ class TrialFault(msgspec.Struct, frozen=True, kw_only=True):
             "lose_reply": "loses the reply to",
             "lose_request": "loses its connection before",
             "crash": "crashes after" if self.site.type == "request" else "crashes before",
+            "crash_before": "crashes before",
         }
         visit = f" (number {self.nth})" if self.nth > 1 else ""
         return f"{self.site.service} {verbs[self.kind]} {self.site.summary or 'a message'}{visit}"

@@ -3,7 +3,7 @@
 import pytest
 
 from simharness.processes.protocols.sql import Transaction
-from simharness.services.consistency.listed_faults import durable_writes, has_given_up
+from simharness.services.consistency.listed_faults import durable_writes, has_given_up, messages_after_unanswered_writes
 from simharness.services.consistency.observation import Visit
 from simharness.simulator.process_formats.consistency import TrialFault
 from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
@@ -55,3 +55,26 @@ LOST_REPLY = visit("db", "web", "INSERT lines", "reply")
 def test_only_a_request_that_gives_up_needs_no_crash(later_visits, gave_up) -> None:
     fault = TrialFault(kind="lose_reply", site=LOST_REPLY.interaction.site.listed)
     assert has_given_up(fault, [REQUEST, LOST_REPLY, *later_visits]) == gave_up
+
+
+SQLITE_WRITE = visit("web", "web", "UPDATE orders", "statement", connection=1)
+SERVER_WRITE = visit("web", "db", "INSERT lines", connection=2)
+MESSAGE = visit("web", "shipping", "POST /parcels", connection=1)
+
+
+@pytest.mark.parametrize(
+    ("earlier_visits", "needs_crash"),
+    [
+        ([REQUEST], False),
+        ([SQLITE_WRITE], True),
+        ([visit("web", "web", "write receipt", "change")], True),
+        ([visit("web", "broker", "publish jobs", connection=2)], True),
+        ([visit("web", "shipping", "POST /labels", connection=1)], False),
+        ([SERVER_WRITE, LOST_REPLY], False),
+        ([SQLITE_WRITE, SERVER_WRITE, LOST_REPLY], False),
+        ([SQLITE_WRITE, visit("db", "web", "SELECT lines", "reply", RequestEffect.READ)], True),
+        ([SQLITE_WRITE, visit("db", "web", "INSERT lines", "reply", is_uncommitted=True)], True),
+    ],
+)
+def test_a_crash_separates_a_message_from_the_previous_write(earlier_visits, needs_crash) -> None:
+    assert (MESSAGE in messages_after_unanswered_writes([*earlier_visits, MESSAGE])) == needs_crash
