@@ -87,6 +87,8 @@ class FileChange(NamedTuple):
     """False if the calling thread runs in real time, outside the simulation's scheduler."""
     is_temporary: bool
     """Whether the file was created with `O_EXCL`, as temporary files with random names are."""
+    is_by_sqlite: bool = False
+    """Whether SQLite changes one of its own files. This is only known for an executable."""
 
 
 BeforeChange = Callable[[FileChange], None]
@@ -111,6 +113,8 @@ class ProgramDisk:
         self.log = UndoLog(directory, scratch)
         self.before_change: BeforeChange | None = None
         """Injects faults. It may raise `ProcessStoppedError`, `DiskError` or `PowerLostError`."""
+        self.is_by_sqlite: Callable[[str, str], bool] = lambda _kind, _real_path: False
+        """Provides `FileChange.is_by_sqlite`."""
         self.temporary_paths: dict[str, None] = {}
         """An ordered set of the real paths that were created with `O_EXCL`."""
         self._prefix = f"{directory}/"
@@ -133,7 +137,8 @@ class ProgramDisk:
             real_path = ""
 
         name = self._name_in_process(real_path)
-        self.before_change(FileChange(kind, name, self._is_scheduled, real_path in self.temporary_paths))
+        is_temporary = real_path in self.temporary_paths
+        self.before_change(FileChange(kind, name, self._is_scheduled, is_temporary, self.is_by_sqlite(kind, real_path)))
 
     def _name_in_process(self, real_path: str) -> str:
         """Convert a real path on the disk into a `FileChange.path`. An empty path stays empty.

@@ -47,7 +47,7 @@ class FileSites:
 
         # These describe the current turn. `take_turn` resets them.
         self._change_counts = Counter[str]()
-        self._visits: list[Site] = []
+        self._visits: list[Interaction] = []
         self._visit_counts = Counter[Site]()
 
     @property
@@ -79,7 +79,7 @@ class FileSites:
         self._change_counts[summary] += 1
         count = self._change_counts[summary]
         is_visit = count <= _BULK_THRESHOLD or count.bit_count() == 1
-        if is_visit and self._visit("change", summary):
+        if is_visit and self._visit("change", summary, is_by_sqlite=change.is_by_sqlite):
             raise ProcessStoppedError
 
     def dies_before_packets(self) -> bool:
@@ -94,10 +94,7 @@ class FileSites:
         self._visits = []
         self._change_counts.clear()
         self._visit_counts.clear()
-        return [
-            Interaction(site=site, peer=self._peer, other_peer=self._peer, effect=RequestEffect.WRITE)
-            for site in visits
-        ]
+        return visits
 
     def _assign_name_pattern(self, change: FileChange) -> str:
         name = without_values(change.path, is_temporary=change.is_temporary)
@@ -105,9 +102,12 @@ class FileSites:
             self._name_patterns[name] = None
         return name if name in self._name_patterns else "*"
 
-    def _visit(self, type_: Literal["change", "changed"], summary: str) -> bool:
+    def _visit(self, type_: Literal["change", "changed"], summary: str, *, is_by_sqlite: bool = False) -> bool:
         """Record a visit, and return whether a fault kills the peer there."""
         site = Site(service=self._service, type=type_, other=self._service, summary=summary)
-        self._visits.append(site)
+        visit = Interaction(
+            site=site, peer=self._peer, other_peer=self._peer, effect=RequestEffect.WRITE, is_by_sqlite=is_by_sqlite
+        )
+        self._visits.append(visit)
         self._visit_counts[site] += 1
         return self._is_fatal(site, self._visit_counts[site])

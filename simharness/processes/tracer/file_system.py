@@ -436,6 +436,10 @@ class FileSystem:
         if self.is_private(real) or self.overlay.covers(real):
             self._disk.sqlite_use.note_lock(self.guest_path(real))
 
+    def is_change_by_sqlite(self, kind: str, real: str) -> bool:
+        """Tell whether SQLite itself makes a change of a real path."""
+        return self._disk.sqlite_use.is_own_change(kind, self.guest_path(real))
+
     def note_opened(self, location: Location) -> None:
         """Remember a real file, so that the engine notices an edit of it."""
         if not location.is_private:

@@ -24,7 +24,7 @@ from simharness.services.consistency.serial_runs import SerialRuns
 from simharness.services.faults.variant_faults import faults_for, variants_at
 from simharness.services.shared.consistency_script import CheckOptions, Pacing
 from simharness.simulator.process_formats.consistency import Disturbance, TrialFault
-from simharness.simulator.process_formats.interactions import RequestEffect, Site
+from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
 from simharness.simulator.scenario.mutations import Triggered
 from simharness.support.units import NS_PER_MS
 
@@ -102,11 +102,23 @@ def compared_visits(run: Observation, options: CheckOptions) -> list[Visit]:
     peers_with_sqlite = {visit.interaction.peer for visit in run.visits if visit.interaction.site.type == "statement"}
     visits = []
     for visit in run.visits:
-        # Only `observe` can show a file. And SQLite changes its files many times in one atomic commit.
-        sees_files = options.observes and visit.interaction.peer not in peers_with_sqlite
-        if sees_files or not visit.interaction.site.is_file:
-            visits.append(visit)
+        interaction = visit.interaction
+        if interaction.site.is_file:
+            if not options.observes:  # only `observe` can show a file
+                continue
+            if interaction.peer in peers_with_sqlite and not _is_change_by_application(interaction):
+                continue
+        visits.append(visit)
     return visits
+
+
+def _is_change_by_application(interaction: Interaction) -> bool:
+    """Tell the application's file changes from the many that SQLite makes in one atomic commit.
+
+    SQLite also syncs directories. No sync counts, because it changes nothing that a crashed process leaves behind.
+    """
+    site = interaction.site
+    return site.type == "change" and not interaction.is_by_sqlite and not site.summary.startswith("sync ")
 
 
 def _background_writes(run: Observation, options: CheckOptions) -> list[Visit]:

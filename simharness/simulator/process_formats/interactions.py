@@ -125,6 +125,8 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
     """The tables that an SQL statement names."""
     is_uncommitted: bool = False
     """Whether an SQL statement runs inside a transaction that it does not end."""
+    is_by_sqlite: bool = False
+    """For a `change`: whether SQLite changes one of its own files."""
     origin: StatementOrigin | None = None
     """The code that runs a statement of SQLite. For other requests, see `Request.origin`."""
 
@@ -137,7 +139,7 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
         """Return the event that records this interaction. `interaction_of` is the inverse."""
         event: dict[str, Any] = msgspec.to_builtins(self)
         del event["effect"]
-        for name in ("parents", "text", "tables", "is_uncommitted", "origin"):
+        for name in ("parents", "text", "tables", "is_uncommitted", "is_by_sqlite", "origin"):
             if value := event.pop(name):
                 event[name] = list(value) if isinstance(value, tuple) else value
         return {**event, **_EVENT_FIELDS[self.effect]}

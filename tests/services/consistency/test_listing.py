@@ -1,10 +1,14 @@
 """The rules that drop or postpone trials."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from simharness.processes.protocols.sql import Transaction
+from simharness.processes.tracer.shared.sqlite_use import SqliteUse
+from simharness.services.consistency.fault_points import compared_writes
 from simharness.services.consistency.listed_faults import durable_writes, has_given_up, messages_after_unanswered_writes
-from simharness.services.consistency.observation import Visit
+from simharness.services.consistency.observation import Observation, Visit
 from simharness.simulator.process_formats.consistency import TrialFault
 from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
 
@@ -78,3 +82,23 @@ MESSAGE = visit("web", "shipping", "POST /parcels", connection=1)
 )
 def test_a_crash_separates_a_message_from_the_previous_write(earlier_visits, needs_crash) -> None:
     assert (MESSAGE in messages_after_unanswered_writes([*earlier_visits, MESSAGE])) == needs_crash
+
+
+@pytest.mark.parametrize(
+    ("change", "is_compared"),
+    [
+        ("write app.db", False),
+        ("write app.db-wal", False),
+        ("unlink app.db-journal", False),
+        ("sync .", False),
+        ("unlink app.db", True),
+        ("write receipt", True),
+        ("write sales-journal", True),
+    ],
+)
+def test_sqlite_hides_only_its_own_file_changes(change, is_compared) -> None:
+    use = SqliteUse()
+    use.note_lock("app.db")
+    file_visit = visit("web", "web", change, "change", is_by_sqlite=use.is_own_change(*change.split()))
+    run = Observation(visits=[SQLITE_WRITE, file_visit])
+    assert (file_visit in compared_writes(run, Mock(observes=True))) == is_compared
