@@ -12,6 +12,7 @@ thread that binds a value.
 import ctypes
 import re
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing, suppress
 from functools import partial, wraps
 from itertools import count
 from time import sleep  # bound before gevent patches it: no other greenlet can run during a statement
@@ -28,6 +29,7 @@ _MAX_LITERAL_CHARS: Final = 60
 _PARAMETER: Final = r"""(?s)'[^']*'|"[^"]*"|--[^\n]*|/\*.*?\*/|(\?\d*|(?<!\w)[:@$]\w+)"""
 """Group 1 is a parameter. Quoted text and comments match too, so that a `?` in them is skipped."""
 _BEGINS_IMPLICITLY: Final = r"(?i)\s*(INSERT|UPDATE|DELETE|REPLACE)"
+_CONTROLS_TRANSACTION: Final = r"(?i)\W*(BEGIN|COMMIT|END|ROLLBACK|SAVEPOINT|RELEASE)\b"
 
 
 class GuestStatements:
@@ -45,6 +47,7 @@ class GuestStatements:
 
     def _install(self, module: Any) -> None:
         self._module = module
+        self._execute_unannounced = module.Cursor.execute
         for name in ("execute", "executemany", "executescript"):
             self._wrap_execute(name)
         for name in ("commit", "rollback", "__exit__"):
@@ -61,6 +64,11 @@ class GuestStatements:
                 self._announce_implicit(connection, sql, is_script=name == "executescript")
                 if name == "executemany":
                     arguments = (sql, *[self._announce_rows(connection, sql, rows) for rows in arguments[1:]])
+                elif name == "executescript":
+                    for part in split_script(sql, self._module, self._execute_unannounced):
+                        self._announce(connection, part)
+                        original(cursor, part, *arguments[1:])
+                    return cursor
                 else:
                     self._announce(connection, *arguments[:2])
             return original(cursor, *arguments)
@@ -109,6 +117,41 @@ class GuestStatements:
         origin = current_origin() if self.records_origins else None
         while wait_ns := request("statement", get_number(), text, connection.in_transaction, origin):
             sleep(wait_ns / _NS_PER_SECOND)
+
+
+def split_script(script: str, sqlite: Any, execute: Callable[[Any, str], object]) -> list[str]:
+    """Split a script into its atomic parts: whole transactions, and the statements outside them.
+
+    A transaction must stay whole, because each call of `executescript` first commits an open one.
+    To find where it ends, even with nested savepoints, we repeat the transaction control statements
+    on an empty database. `execute` is the original method of `sqlite.Cursor`.
+    """
+    try:
+        sqlite.complete_statement(script)
+    except ValueError:  # `sqlite3` refuses the whole script, for example for a null character
+        return [script]
+    parts = [""]
+    with closing(sqlite.Connection(":memory:", isolation_level=None)) as empty_database:
+        for statement in _script_statements(script, sqlite):
+            code = _inline_parameters(statement, ())
+            if code and parts[-1] and not empty_database.in_transaction:
+                parts.append("")
+            parts[-1] += statement
+            if re.match(_CONTROLS_TRANSACTION, code):
+                with suppress(sqlite.Error):  # the real connection reports that
+                    execute(empty_database.cursor(), statement)
+    return parts
+
+
+def _script_statements(script: str, sqlite: Any) -> Iterator[str]:
+    """Split a script after each semicolon that is outside strings, comments and trigger bodies."""
+    start = 0
+    for semicolon in re.finditer(";", script):
+        statement = script[start : semicolon.end()]
+        if sqlite.complete_statement(statement):
+            yield statement
+            start = semicolon.end()
+    yield script[start:]
 
 
 def _inline_parameters(sql: str, values: Any) -> str:
