@@ -14,6 +14,8 @@ from simharness.simulator.process_formats.interactions import Interaction, Reque
 from simharness.simulator.process_formats.origins import StatementOrigin
 
 _TAKES_WRITE_LOCK: Final = re.compile(r"BEGIN (IMMEDIATE|EXCLUSIVE)\b", re.IGNORECASE)
+_QUOTED: Final = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]""")
+_BEFORE_TABLE: Final = ("FROM", "JOIN", "INTO", "UPDATE")
 
 
 class StatementSites:
@@ -39,7 +41,7 @@ class StatementSites:
         # We may never see a BEGIN: a savepoint also opens a transaction, and the transaction may
         # have begun before statements were watched.
         transaction.intent_of("BEGIN")
-        intent = transaction.intent_of(statement.text)
+        intent = transaction.intent_of(_with_standard_quotes(statement.text))
 
         effect = intent.effect
         if _TAKES_WRITE_LOCK.match(statement.text):
@@ -59,3 +61,18 @@ class StatementSites:
             is_uncommitted=intent.is_uncommitted and statement.is_in_transaction,
             origin=origin,
         )
+
+
+def _with_standard_quotes(sql: str) -> str:
+    """Put names in double quotes, as `sql.py` expects. SQLite also takes backticks, brackets and single quotes."""
+    parts = []
+    end = 0
+    for match in _QUOTED.finditer(sql):
+        code = sql[end : match.start()]
+        quoted = match[0]
+        if quoted[0] in "`[" or (quoted[0] == "'" and code.rstrip().upper().endswith(_BEFORE_TABLE)):
+            name = re.sub(r"\W", " ", quoted[1:-1])  # punctuation could look like a string or a comment
+            quoted = f'"{name}"'
+        parts += [code, quoted]
+        end = match.end()
+    return "".join(parts) + sql[end:]

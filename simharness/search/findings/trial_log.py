@@ -32,7 +32,7 @@ from simharness.simulator.process_formats.consistency import (
     RowDifference,
     TrialFault,
 )
-from simharness.simulator.process_formats.interactions import RequestEffect, interaction_of
+from simharness.simulator.process_formats.interactions import UNKNOWN_TABLE, RequestEffect, interaction_of
 from simharness.simulator.process_formats.origins import CodeLine
 from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
 from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
@@ -301,7 +301,7 @@ def sqlite_requests(events: Sequence[Event]) -> list[Request]:
             effect=visit.effect,
             arrived_at_ns=ran_ns,
             replied_at_ns=ran_ns,
-            touches=visit.tables,
+            touches=tuple([table for table in visit.tables if table != UNKNOWN_TABLE]),
             keeps_locks=visit.is_uncommitted or sql_text.BEGINS.match(visit.text) is not None,
             connection=-visit.connection,  # see `_is_sqlite`
             origin=visit.origin,

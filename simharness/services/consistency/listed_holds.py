@@ -13,7 +13,7 @@ from simharness.services.consistency.order import Order
 from simharness.services.consistency.serial_runs import SerialRuns
 from simharness.services.shared.consistency_script import CheckOptions
 from simharness.simulator.process_formats.consistency import TrialFault
-from simharness.simulator.process_formats.interactions import Interaction
+from simharness.simulator.process_formats.interactions import UNKNOWN_TABLE, Interaction
 
 
 class Hold(NamedTuple):
@@ -65,6 +65,8 @@ def _may_see_write(read: Interaction, run: Observation, options: CheckOptions) -
     writes = [write for write in _own_writes(run) if write.site.other == read.site.other]
     if not is_sql(read.site, options):
         return bool(writes)  # we do not know which keys or paths belong together
+    if UNKNOWN_TABLE in read.tables:
+        return bool(writes or run.first.state)
     named_tables = [table for write in writes for table in write.tables]
     changed_tables = list(run.first.state)  # a trigger or a cascade changes tables that no statement names
     written_tables = [table_name(table) for table in named_tables + changed_tables]

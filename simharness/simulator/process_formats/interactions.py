@@ -20,6 +20,8 @@ INTERACTION: Final = "ProgramInteraction"
 """The kind of the event that `Interaction.as_event` builds."""
 AT_STATEMENT: Final = "a statement of SQLite"
 """A special value of `Stall.line`: stall the thread that is about to run the peer's latest SQLite statement."""
+UNKNOWN_TABLE: Final = "?"
+"""An entry of `Interaction.tables`: the statement also reads from something that we could not identify."""
 
 
 class RequestEffect(IntEnum):

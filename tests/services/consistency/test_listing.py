@@ -4,10 +4,12 @@ from unittest.mock import Mock
 
 import pytest
 
+from simharness.processes.host.statement_sites import StatementSites
 from simharness.processes.protocols.sql import Transaction
 from simharness.processes.tracer.shared.sqlite_use import SqliteUse
 from simharness.services.consistency.fault_points import compared_writes
 from simharness.services.consistency.listed_faults import durable_writes, has_given_up, messages_after_unanswered_writes
+from simharness.services.consistency.listed_holds import _may_see_write
 from simharness.services.consistency.observation import Observation, Visit
 from simharness.simulator.process_formats.consistency import TrialFault
 from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
@@ -102,3 +104,27 @@ def test_sqlite_hides_only_its_own_file_changes(change, is_compared) -> None:
     file_visit = visit("web", "web", change, "change", is_by_sqlite=use.is_own_change(*change.split()))
     run = Observation(visits=[SQLITE_WRITE, file_visit])
     assert (file_visit in compared_writes(run, Mock(observes=True))) == is_compared
+
+
+@pytest.mark.parametrize(
+    ("query", "is_held"),
+    [
+        ("SELECT n FROM `a`", True),
+        ("SELECT n FROM b, main.[a]", True),
+        ("SELECT n FROM 'a' WHERE n", True),
+        ("SELECT [it's] FROM a WHERE n = ''", True),
+        ("SELECT n FROM[a]", True),
+        ("SELECT n FROM (a JOIN b)", True),
+        ("SELECT n FROM (SELECT n FROM b WHERE n) x, a", True),
+        ("SELECT n FROM b JOIN c ON b.n = c.n, a", True),
+        ("SELECT n FROM `b`, [c] WHERE n = 'FROM [a]' ORDER BY n, m", False),
+        ("WITH x AS (SELECT n FROM b) SELECT n, m FROM (SELECT n, m FROM x) JOIN c USING (n, m)", False),
+        ("SELECT random()", False),
+    ],
+)
+def test_a_read_is_held_unless_it_only_names_other_tables(query, is_held) -> None:
+    sites = StatementSites("web", "web")
+    write = sites.interaction_of(Mock(text="UPDATE [a] SET n = 1", is_in_transaction=False), 0)
+    read = sites.interaction_of(Mock(text=query, is_in_transaction=False), 0)
+    run = Mock(visits=[Visit(write, nth=1, after_ms=0)], first=Mock(state={}), is_background=lambda _: False)
+    assert _may_see_write(read, run, Mock()) == is_held
