@@ -119,6 +119,21 @@ def test_plausible_tables_hide_no_bug(bank: Path, test: str, signature: str) -> 
 
 @pytest.mark.nightly
 @pytest.mark.parametrize(
+    ("handler", "second_write"),
+    [
+        ("give_days_in_a_script", "UPDATE members (number 2)"),
+        ("commit_then_file", "create card"),
+        ("commit_then_message", "POST /print_card"),
+        ("file_then_message", "POST /print_card"),
+    ],
+)
+def test_a_crash_separates_any_two_writes(bank: Path, handler: str, second_write: str) -> None:
+    record, text = search(bank, f"test_two_writes[{handler}]", "-x", module="club_cases.py")
+    assert (record["verdict"], f"web crashes before {second_write}" in text) == ("Fail", True), text
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
     ("test", "verdict", "message"),
     [
         ("test_second_request_does_nothing[private]", "Inconclusive", "POST /private, which answered 302 to /login,"),

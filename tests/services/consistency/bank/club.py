@@ -4,8 +4,10 @@ import json
 import sqlite3
 import time
 import uuid
-from contextlib import closing
+from contextlib import closing, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from urllib.request import urlopen
 
 SCHEMA = """
 CREATE TABLE IF NOT EXISTS members (id INTEGER PRIMARY KEY, days, expires, data);
@@ -92,6 +94,50 @@ def view():
     data["credit"] -= 5
     sql("UPDATE members SET data = ? WHERE id = 1", json.dumps(data))
     return 200, ""
+
+
+def give_days_in_a_script():
+    with closing(sqlite3.connect("club.db")) as db:
+        db.executescript(
+            "UPDATE members SET days = days - 10 WHERE id = 1; UPDATE members SET days = days + 10 WHERE id = 2"
+        )
+    return 200, ""
+
+
+def commit_then_file():
+    if sql("INSERT OR IGNORE INTO names VALUES ('eve') RETURNING 1"):
+        Path("card").touch()
+    return 200, ""
+
+
+def commit_then_message():
+    if sql("INSERT OR IGNORE INTO names VALUES ('eve') RETURNING 1"):
+        _order_card()
+    return 200, ""
+
+
+def file_then_message():
+    if not Path("ordered").exists():
+        Path("ordered").touch()
+        _order_card()
+    return 200, ""
+
+
+def _order_card():
+    """Retry without a limit, so that only a crash can lose the message."""
+    while True:
+        with suppress(OSError), urlopen("http://printer/print_card", b"", timeout=5):
+            return
+        time.sleep(1)
+
+
+def print_card():
+    Path("card").touch()
+    return 200, ""
+
+
+def has_card():
+    return 200, str(Path("card").exists())
 
 
 class Handler(BaseHTTPRequestHandler):

@@ -8,6 +8,10 @@ import pytest
 import simharness as sim
 
 CLUB = sim.system(web=sim.service("python club.py", ready=80))
+WITH_PRINTER = sim.system(
+    web=sim.service("python club.py", ready=80, private_sqlite="club.db"),
+    printer=sim.service("python club.py", ready=80, private_sqlite="club.db", faults=False),
+)
 
 
 def send(request, connection=None):
@@ -65,3 +69,15 @@ def test_observe_after_keep_alive(world):
 
     with world.check_consistency(settle_seconds=2, faults=False, observe=observe):
         send("POST /give_days")
+
+
+@pytest.mark.parametrize(
+    "handler", ["give_days_in_a_script", "commit_then_file", "commit_then_message", "file_then_message"]
+)
+@sim.test(WITH_PRINTER)
+def test_two_writes(world, handler):
+    def observe():
+        return {host: send("GET /has_card", HTTPConnection(host)) for host in ("web", "printer")}
+
+    with world.check_consistency(settle_seconds=1, races=False, observe=observe):
+        send(f"POST /{handler}")
