@@ -153,7 +153,7 @@ def _excerpt_start(values: Sequence[str], chars: int) -> int:
 
     The difference is in its middle. Without common text before it, an insertion would look like a longer excerpt.
     """
-    long_values = {value for value in values if len(value) > chars}
+    long_values = [value for value in dict.fromkeys(values) if len(value) > chars]
     differences = [_common_length(pair) for pair in combinations(long_values, 2)]
     starts = sorted(max(position - chars // 2, 0) for position in differences)
     return max(starts, key=lambda start: len({value[start : start + chars] for value in long_values}), default=0)
