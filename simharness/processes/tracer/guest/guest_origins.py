@@ -15,7 +15,7 @@ Recording origins must not change the run. To add a hook for a library:
   lines at which a fault can delay a thread.
 - Make no system call, because that would change the timing. The two origin requests take no virtual time.
 - Do not raise, even for a closed connection. The program would get that error in place of the library's.
-- Add a case to `tests/services/test_origins.py`, which compares runs with and without origins.
+- Add a case to `tests/processes/executable/test_origins.py`, which compares runs with and without origins.
 """
 
 import _socket

@@ -9,19 +9,18 @@ from simharness.processes.executable.kind import ExecutableHost
 from simharness.simulator.engine.call_trace import CallTrace, Request, read_messages, requests_of
 from simharness.simulator.process_formats.origins import StatementOrigin
 from simharness.simulator.run import simulate
-from simharness.support.errors import UnavailableError
-from tests.processes.executable.support import what_is_missing
+from tests.processes.executable.support import needs
 from tests.services.apps import origins
 from tests.services.test_runs import scenario_of
 from tests.services.test_sqlite import statements_in
 
 pytestmark = pytest.mark.slow
+PACKAGES = ("asgiref", "asyncpg", "gunicorn", "psycopg", "psycopg2", "sqlalchemy", "uvicorn", "uvloop")
+WITH_DRIVERS = [pytest.mark.nightly, needs("postgres", packages=PACKAGES)]
 ASYNC_HANDLERS = ["with_anyio", "with_asgiref", "with_asyncpg", "with_sqlalchemy"]
 
 
 def run_of(name: str) -> tuple[sim.Run, list[Request]]:
-    if reason := what_is_missing((), ()):
-        raise UnavailableError(reason)
     scenario = scenario_of(getattr(origins, name))
     calls = CallTrace()
     run = simulate(scenario, call_trace=calls)
@@ -43,9 +42,9 @@ def without_origins(run: sim.Run) -> list[object]:
     ("name", "handlers"),
     [
         ("standard_library", ["with_http", "with_pool", "with_sqlite"]),
-        pytest.param("threads", ["with_psycopg", "with_psycopg2"], marks=pytest.mark.nightly),
-        pytest.param("tasks", ASYNC_HANDLERS, marks=pytest.mark.nightly),
-        pytest.param("tasks_on_uvloop", ASYNC_HANDLERS, marks=pytest.mark.nightly),
+        pytest.param("threads", ["with_psycopg", "with_psycopg2"], marks=WITH_DRIVERS),
+        pytest.param("tasks", ASYNC_HANDLERS, marks=WITH_DRIVERS),
+        pytest.param("tasks_on_uvloop", ASYNC_HANDLERS, marks=WITH_DRIVERS),
     ],
 )
 def test_a_statement_has_its_line_and_its_request(name: str, handlers: list[str], monkeypatch) -> None:
@@ -68,6 +67,7 @@ def test_a_statement_has_its_line_and_its_request(name: str, handlers: list[str]
 
 
 @pytest.mark.nightly
+@needs("redis-server", packages=("celery", "rq"))
 def test_a_statement_of_a_worker_has_its_job() -> None:
     _, requests = run_of("jobs")
     found = {request.client: request.origin for request in requests if "'job'" in request.text}
