@@ -9,7 +9,7 @@ from itertools import combinations
 from typing import Final, NamedTuple
 
 from simharness.report.story.requests import abbreviated
-from simharness.report.story.short_text import COLUMNS
+from simharness.report.story.short_text import COLUMNS, cut
 from simharness.search.coverage.fault_coverage import counted
 from simharness.search.findings.sql_text import mentions
 from simharness.simulator.process_formats.consistency import Inconsistency, RowDifference
@@ -144,7 +144,7 @@ def _cut_values(values: Sequence[str], widths: Sequence[int]) -> list[str]:
         excerpt = value
         if len(value) > width and start > len("..."):
             excerpt = f"...{value[start:]}"
-        cells.append(excerpt if len(excerpt) <= width else f"{excerpt[: width - len('...')]}...")
+        cells.append(cut(excerpt, width, head=width))
     return cells
 
 

@@ -327,7 +327,7 @@ def stale_read(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:
     # Prefer a read of the very row that changes, and then a table that differs.
     suspects = [miss for miss in actions if miss.read.table == miss.write.table] or [*actions]
     if differs_in_sql or _has_failure(log):  # otherwise any write counts as harmful, even that of a `last_seen` column
-        suspects = [miss for miss in suspects if _is_same_row(miss)] or suspects
+        suspects = [miss for miss in suspects if _is_same_row(miss.read, miss.write)] or suspects
     suspects = [miss for miss in suspects if miss.write.table in tables] or suspects
     if len({general_name(miss.write) for miss in suspects}) > 1:
         return None  # we cannot tell which read has mattered
@@ -358,8 +358,7 @@ def _can_miss_new_row(log: TrialLog, write: Call, read: Call) -> bool:
 
     In PostgreSQL, the write skips that row even if it waits for the other transaction.
     """
-    targets_rows_read = bool(write.equalities.items() & read.equalities.items())
-    if write.verb not in ("UPDATE", "DELETE") or targets_rows_read:
+    if write.verb not in ("UPDATE", "DELETE") or _is_same_row(read, write):
         return False
     for call in log.calls[: log.calls.index(write)]:
         commits_later = call.committed_ns is not None and call.committed_ns > write.request.sent_at_ns
@@ -368,8 +367,8 @@ def _can_miss_new_row(log: TrialLog, write: Call, read: Call) -> bool:
     return False
 
 
-def _is_same_row(missed: MissedWrite) -> bool:
-    return bool(missed.read.equalities.items() & missed.write.equalities.items())
+def _is_same_row(read: Call, write: Call) -> bool:
+    return bool(read.equalities.items() & write.equalities.items())
 
 
 def _read_skew(log: TrialLog, missed: Sequence[MissedWrite]) -> Cause | None:

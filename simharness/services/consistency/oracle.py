@@ -41,11 +41,11 @@ class Allowed(NamedTuple):
 
     def has_successes_of(self, race: Answers, form: Callable[[HttpAnswer], object]) -> bool:
         """Tell whether each request that succeeded in a race got the same answer here, as compared by `form`."""
-        return all(
-            form(race[index]) == form(serial_answer)
-            for index, serial_answer in zip(self.order, self.answers, strict=True)
-            if is_success(race[index].status)
-        )
+        for index, serial_answer in zip(self.order, self.answers, strict=True):
+            race_answer = race[index]
+            if is_success(race_answer.status) and form(race_answer) != form(serial_answer):
+                return False
+        return True
 
 
 class Verdict(NamedTuple):
