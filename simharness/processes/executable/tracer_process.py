@@ -30,7 +30,6 @@ from simharness.processes.shared.module_search import search_path
 from simharness.processes.shared.process_protocol import Channel, DisconnectedError
 from simharness.processes.tracer.shared.client import TracerClient, TracerMessage, lost_tracer_error
 from simharness.processes.tracer.shared.protocol import Freeze, Reply
-from simharness.support import own_package
 from simharness.support.child_process import socket_pair
 from simharness.support.errors import OutsideError, UnavailableError
 
@@ -254,7 +253,7 @@ def _hang_up(connection: socket.SocketType, owner: int, dependents: Iterable[Cal
 def _tracer_search_path() -> list[str]:
     """Return the search path of the tracer. The project's directory comes last, because its modules could hide ours."""
     working_directory, *others = search_path()
-    return [*others, working_directory, own_package.IMPORT_ROOT]
+    return [*others, working_directory]
 
 
 _current: Final[list[TracerProcess]] = []
