@@ -1,7 +1,7 @@
-"""Look up functions in the symbol tables of ELF programs and libraries.
+"""Look up the functions and sections of ELF programs and libraries.
 
-The tracer uses this to report where a thread is stuck, and to patch library functions that read
-hardware randomness.
+The tracer uses this to report where a thread is stuck, to patch library functions that read
+hardware randomness, and to recognise Go programs.
 """
 
 import mmap
@@ -35,19 +35,39 @@ def functions_of(file: Path) -> Iterator[FunctionSymbol]:
         file.open("rb") as stream,
         mmap.mmap(stream.fileno(), 0, prot=mmap.PROT_READ) as data,
     ):
-        header = FileHeader.unpack(data[: FileHeader.SIZE])
-        starts = range(header.shoff, header.shoff + header.shnum * SectionHeader.SIZE, SectionHeader.SIZE)
-        sections = [SectionHeader.unpack(data[start : start + SectionHeader.SIZE]) for start in starts]
+        sections = _sections_of(data)
         for table in [section for kind in (SHT_DYNSYM, SHT_SYMTAB) for section in sections if section.sh_type == kind]:
             for start in range(table.sh_offset, table.sh_offset + table.sh_size, Symbol.SIZE):
                 symbol = Symbol.from_buffer_copy(data[start : start + Symbol.SIZE])
                 if symbol.info & _SYMBOL_TYPE_MASK == STT_FUNC and symbol.size and symbol.shndx:
                     code_section = sections[symbol.shndx]
-                    name_offset = sections[table.sh_link].sh_offset + symbol.name
-                    name = data[name_offset : data.find(b"\0", name_offset)].decode(errors="replace")
+                    name = _string_at(data, sections[table.sh_link].sh_offset + symbol.name)
                     yield FunctionSymbol(
                         name, symbol.value - code_section.sh_addr + code_section.sh_offset, symbol.size
                     )
+
+
+def has_section(file: Path, name: str) -> bool:
+    """Tell whether a file is a readable ELF file with a section of this name."""
+    with (
+        suppress(OSError, ValueError, IndexError),
+        file.open("rb") as stream,
+        mmap.mmap(stream.fileno(), 0, prot=mmap.PROT_READ) as data,
+    ):
+        sections = _sections_of(data)
+        names = sections[FileHeader.unpack(data[: FileHeader.SIZE]).shstrndx]
+        return any(_string_at(data, names.sh_offset + section.sh_name) == name for section in sections)
+    return False
+
+
+def _sections_of(data: mmap.mmap) -> list[SectionHeader]:
+    header = FileHeader.unpack(data[: FileHeader.SIZE])
+    starts = range(header.shoff, header.shoff + header.shnum * SectionHeader.SIZE, SectionHeader.SIZE)
+    return [SectionHeader.unpack(data[start : start + SectionHeader.SIZE]) for start in starts]
+
+
+def _string_at(data: mmap.mmap, offset: int) -> str:
+    return data[offset : data.find(b"\0", offset)].decode(errors="replace")
 
 
 def describe_address(process: Process, address: int) -> str:

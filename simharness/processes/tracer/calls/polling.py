@@ -15,6 +15,7 @@ import select
 from collections.abc import Sequence
 from typing import Final
 
+from simharness.processes.tracer import go_runtime
 from simharness.processes.tracer.abi.c_types import ULONG, Int, aligned, as_int
 from simharness.processes.tracer.abi.poll import PollFd
 from simharness.processes.tracer.calls import signals
@@ -34,6 +35,7 @@ def _epoll_wait(
     thread.machine.virtual_files.update()
     if not timeout_ms:
         return RUN
+    timeout_ms = go_runtime.poll_timeout_ms(thread, timeout_ms)
     deadline_ns = thread.deadline_after(None if timeout_ms < 0 else timeout_ms * _NS_PER_MS)
     if thread.process.may_have_signal or (mask and thread.call_name == "epoll_pwait"):
         # Called for its side effect: it clears `may_have_signal` if no signal is pending any more.
