@@ -6,6 +6,7 @@ behind a bound port: `stack.py` fills them, and the sockets in `socket_files.py`
 
 import errno
 from collections import deque
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from simharness.processes.net.errors import failure
@@ -28,6 +29,14 @@ class Listener:
         self.arrivals = 0
         """How many connections were ever queued. Edge-triggered epoll watches this count."""
         self.waiting: deque[Connection] = deque()
+        self.on_ready: Callable[[], None] = lambda: None
+        """The `on_ready` of its socket."""
+
+    def add(self, connection: Connection) -> None:
+        """Queue a connection whose handshake is complete."""
+        self.waiting.append(connection)
+        self.arrivals += 1
+        self.on_ready()
 
 
 class DatagramPort:
@@ -41,12 +50,15 @@ class DatagramPort:
         self.remote: Endpoint | None = None
         """If set, datagrams from other addresses are dropped."""
         self.waiting: deque[tuple[bytes, Endpoint]] = deque()
+        self.on_ready: Callable[[], None] = lambda: None
+        """The `on_ready` of its socket."""
 
     def receive(self, data: bytes, source: Endpoint) -> None:
         """Store a datagram if there is room."""
         if self.remote in {None, source} and sum(len(data) for data, _ in self.waiting) < self.capacity:
             self.waiting.append((data, source))
             self.arrivals += 1
+            self.on_ready()
 
 
 class Binding(NamedTuple):

@@ -5,6 +5,7 @@ Python programs and traced executables share it. No method blocks: the simulated
 """
 
 import errno
+from collections.abc import Callable
 from typing import Final
 
 from simharness.processes.net.errors import failure
@@ -35,6 +36,12 @@ class OpenFile:
         """The socket options that the program has set, by name."""
         self.timeouts_ns: dict[int, int] = {}
         """How long a blocking call waits for `READABLE` or `WRITABLE` (SO_RCVTIMEO, SO_SNDTIMEO); 0 for no limit."""
+        self.on_ready: Callable[[], None] = lambda: None
+        """The callback that was given to `watch`."""
+
+    def watch(self, on_ready: Callable[[], None]) -> None:
+        """Have `on_ready` called whenever a packet, a timer or another file may have made this file ready."""
+        self.on_ready = on_ready
 
     def set_option(self, name: str, value: int | bytes, groups: MulticastGroups) -> None:
         """Set a socket option. Multicast options change `groups`, the memberships of the machine.

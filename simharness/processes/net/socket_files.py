@@ -7,6 +7,7 @@ No method blocks: an operation that would block raises EAGAIN, and the caller wa
 
 import _socket as real
 import errno
+from collections.abc import Callable
 from typing import Final, Self
 
 from simharness.processes.net.bound_ports import Binding, DatagramPort, Listener, PortTable
@@ -164,6 +165,12 @@ class StreamSocket(InternetSocket):
             raise failure(errno.EADDRINUSE)
         super().bind(local)
 
+    def watch(self, on_ready: Callable[[], None]) -> None:
+        """Watch the socket, which already has a connection if it was accepted."""
+        super().watch(on_ready)
+        if self.connection is not None:
+            self.connection.on_ready = on_ready
+
     def apply_options(self) -> None:
         """Pass the options to the connection."""
         if self.connection is not None and self.options:
@@ -212,6 +219,7 @@ class StreamSocket(InternetSocket):
             raise failure(errno.EINVAL)
         if self.listener is None:
             self.listener = self.stack.listen(self._ensure_bound(), backlog)
+            self.listener.on_ready = self.on_ready
         self.listener.backlog = max(backlog, 0)
 
     def accept(self) -> Self:
@@ -239,6 +247,7 @@ class StreamSocket(InternetSocket):
             raise failure(errno.EISCONN)
         remote = _destination(remote)
         self.connection = self.stack.connect(self._ensure_bound(), remote)
+        self.connection.on_ready = self.on_ready
         self._forwarded_from = None if self.connection.remote == remote else remote.address
         self.is_connect_pending = True
         self.apply_options()
@@ -366,6 +375,7 @@ class DatagramSocket(InternetSocket):
         super().bind(local)
         self._port = self.stack.open_port(self.local)
         self._port.remote = self._remote
+        self._port.on_ready = self.on_ready
         self.apply_options()
 
     def _shares_port(self) -> bool:

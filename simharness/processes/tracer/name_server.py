@@ -6,6 +6,7 @@ or make it fail.
 """
 
 import struct
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from simharness.processes.net.names import is_address, pack_address
@@ -87,12 +88,7 @@ class NameServer:
             reply = _encode_reply(question, _NO_SUCH_NAME, [])
         else:
             reply = _encode_reply(question, _NO_ERROR, records)
-        port = client.port()
-
-        def deliver() -> None:
-            port.receive(reply, ADDRESS)
-            machine.virtual_files.note_change()
-
+        deliver = partial(client.port().receive, reply, ADDRESS)
         if delay_ns:
             machine.scheduler.set_timer(now_ns + delay_ns, deliver)
         else:

@@ -506,6 +506,7 @@ def _shutdown(thread: Thread, descriptor: Int, how: Int) -> HandlerResult:
     if not isinstance(virtual.file, StreamSocket):
         raise failure(errno.ENOTCONN)
     virtual.file.shut_down(reading=how != socket.SHUT_WR, writing=how != socket.SHUT_RD)
+    virtual.note_change()
     return 0
 
 

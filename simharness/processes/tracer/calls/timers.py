@@ -236,7 +236,6 @@ class TimerFile(OpenFile):
 
     def __init__(self, thread: Thread, clock: int) -> None:
         super().__init__()
-        self._machine = thread.machine
         self.timer = IntervalTimer(thread, self._expire, clock)
         self.expirations = 0
         """Expiries since the timer was last read or set."""
@@ -245,7 +244,7 @@ class TimerFile(OpenFile):
     def _expire(self, periods: int) -> bool:
         self.expirations += periods
         self._total_expirations += periods
-        self._machine.virtual_files.note_change()
+        self.on_ready()
         return True
 
     def progress(self) -> tuple[int, int]:
