@@ -36,7 +36,7 @@ class FinalCheck:
     """The calling pytest test. Without one, no new process is started."""
     known_failures: KnownFailures | None
     checks: DeterminismChecks
-    """Holds the largest example. Only service tests under a quick profile keep its run as `reference`."""
+    """Holds the largest example. Only searches with real processes under a quick profile keep its run as `reference`."""
 
     def find_nondeterminism(self) -> Failure | None:
         """Rerun the largest example of the latest search, and return a failure if its events differ."""
