@@ -14,7 +14,7 @@ from tests.pytest_plugin import foreign_project
 from tests.stateful.running import REPO, run_pytest
 
 BESIDE = ("pytest-randomly", "pytest-cov", "pytest-asyncio", "pytest-timeout", "pytest-rerunfailures", "pytest-xdist")
-OUR_MODULES = {"simharness", *(f"simharness.pytest_plugin{name}" for name in ("", ".plugin", ".session_state"))}
+OUR_MODULES = {"simharness", *(f"simharness.pytest_plugin{name}" for name in ("", ".plain_imports", ".plugin", ".session_state"))}
 """The plugin imports these at the start of pytest."""
 SMALL_STANDARD_MODULES = {"hmac", "secrets"}
 """It imports these too, unless another plugin has done so."""
