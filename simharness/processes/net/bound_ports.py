@@ -6,7 +6,7 @@ behind a bound port: `stack.py` fills them, and the sockets in `socket_files.py`
 
 import errno
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable  # noqa: TC003  # it is loaded anyway
 from typing import Final, NamedTuple
 
 from simharness.processes.net.errors import failure

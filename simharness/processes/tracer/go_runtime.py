@@ -75,17 +75,21 @@ def _is_parked(thread: Thread, monitor: Thread) -> bool:
 
 
 def _is_poller(thread: Thread) -> bool:
-    """Tell whether the current call of a thread in a Go process is that of the network poller."""
-    registers = thread.registers
-    return (
-        thread.call_name == "epoll_pwait"
-        and as_int(registers[ARGUMENTS[2]]) == _POLLER_EVENTS
-        and 0 <= registers[ARGUMENTS[1]] - registers[STACK] < _POLLER_FRAME_BYTES
-    )
+    return thread.call_name == "epoll_pwait" and as_int(thread.registers[ARGUMENTS[0]]) == thread.process.go_poller_fd
 
 
-def poll_timeout_ms(thread: Thread, timeout_ms: int) -> int:
-    """Return the timeout to use for the current `epoll_wait` of any thread."""
+def poll_timeout_ms(thread: Thread, descriptor: int, events_at: int, count: int, timeout_ms: int) -> int:
+    """Return the timeout to use for an `epoll_wait` of any thread, given the call's arguments.
+
+    The first call that looks like the network poller's identifies the runtime's `epoll` set. A program
+    can have sets of its own, and a wait on those keeps the processor.
+    """
+    process = thread.process
+    if process.go_monitor is None or thread.call_name != "epoll_pwait":
+        return timeout_ms
+    if process.go_poller_fd is None:
+        has_local_array = 0 <= events_at - thread.registers[STACK] < _POLLER_FRAME_BYTES
+        if count == _POLLER_EVENTS and has_local_array:
+            process.go_poller_fd = descriptor
     # The poller rounds a time below one millisecond up, so a timeout of 1 may be long enough.
-    is_rounded_down = timeout_ms > 1 and thread.process.go_monitor is not None and _is_poller(thread)
-    return timeout_ms + 1 if is_rounded_down else timeout_ms
+    return timeout_ms + 1 if timeout_ms > 1 and descriptor == process.go_poller_fd else timeout_ms

@@ -124,17 +124,19 @@ def _headers(dynamic_offset: int, image_size: int) -> bytes:
         phentsize=elf.ProgramHeader.SIZE,
         phnum=_PROGRAM_HEADERS,
     )
-    whole_image = elf.ProgramHeader(
-        type=elf.PT_LOAD, flags=elf.PF_R | elf.PF_X, offset=0, vaddr=0, filesz=image_size, memsz=image_size, align=PAGESIZE
+    whole_image = _segment(elf.PT_LOAD, elf.PF_R | elf.PF_X, range(image_size), PAGESIZE)
+    dynamic_section = _segment(elf.PT_DYNAMIC, elf.PF_R, range(dynamic_offset, image_size), ULONG.size)
+    return bytes(file_header) + whole_image + dynamic_section
+
+
+def _segment(kind: int, flags: int, offsets: range, alignment: int) -> bytes:
+    header = elf.ProgramHeader(
+        p_type=kind,
+        p_flags=flags,
+        p_offset=offsets.start,
+        p_vaddr=offsets.start,
+        p_filesz=len(offsets),
+        p_memsz=len(offsets),
+        p_align=alignment,
     )
-    dynamic_size = image_size - dynamic_offset
-    dynamic_section = elf.ProgramHeader(
-        type=elf.PT_DYNAMIC,
-        flags=elf.PF_R,
-        offset=dynamic_offset,
-        vaddr=dynamic_offset,
-        filesz=dynamic_size,
-        memsz=dynamic_size,
-        align=ULONG.size,
-    )
-    return bytes(file_header) + bytes(whole_image) + bytes(dynamic_section)
+    return bytes(header)

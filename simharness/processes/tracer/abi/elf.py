@@ -59,18 +59,18 @@ class FileHeader(Struct):
     shstrndx: UShort = 0
 
 
-@c_struct("Elf64_Phdr", "p_")
+@c_struct("Elf64_Phdr")
 class ProgramHeader(Struct):
     """A segment: a byte range of the file, and its address in memory."""
 
-    type: UInt
-    flags: UInt
-    offset: ULong
-    vaddr: ULong
-    paddr: ULong = 0
-    filesz: ULong
-    memsz: ULong
-    align: ULong
+    p_type: UInt
+    p_flags: UInt
+    p_offset: ULong
+    p_vaddr: ULong
+    p_paddr: ULong = 0
+    p_filesz: ULong
+    p_memsz: ULong
+    p_align: ULong
 
 
 @c_struct("Elf64_Shdr")
