@@ -14,7 +14,10 @@ from tests.pytest_plugin import foreign_project
 from tests.stateful.running import REPO, run_pytest
 
 BESIDE = ("pytest-randomly", "pytest-cov", "pytest-asyncio", "pytest-timeout", "pytest-rerunfailures", "pytest-xdist")
-OUR_MODULES = {"simharness", *(f"simharness.pytest_plugin{name}" for name in ("", ".plain_imports", ".plugin", ".session_state"))}
+OUR_MODULES = {
+    "simharness",
+    *(f"simharness.pytest_plugin{name}" for name in ("", ".plain_imports", ".plugin", ".session_state")),
+}
 """The plugin imports these at the start of pytest."""
 SMALL_STANDARD_MODULES = {"hmac", "secrets"}
 """It imports these too, unless another plugin has done so."""
@@ -92,3 +95,26 @@ def test_the_start_costs_next_to_nothing(installed, tmp_path):
     (modules, calls), (modules_without, calls_without) = start(), start("-p", "no:simharness")
     assert modules - modules_without - SMALL_STANDARD_MODULES == OUR_MODULES
     assert 100 * (calls - calls_without) < MAX_ADDED_CALLS_PERCENT * calls_without
+
+
+_REWRITTEN = """
+import sys
+{first_line}
+import hypothesis.stateful
+
+def test_it():
+    print("rewritten:", *[name for name, module in sys.modules.items() if "@pytest_ar" in getattr(module, "__dict__", ())])
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("uses_simharness", [True, False])
+def test_pytest_rewrites_only_the_entry_point_of_the_plugin(installed, tmp_path, uses_simharness):
+    """Without a cache, each rewritten module is compiled in each session."""
+    first_line = "from simharness import SimulationMachine" * uses_simharness
+    tmp_path.joinpath("test_it.py").write_text(_REWRITTEN.format(first_line=first_line))
+    _, lines = run([installed], tmp_path)
+    (rewritten,) = (set(line.split()[1:]) for line in lines if line.startswith("rewritten:"))
+    assert {name for name in rewritten if name.startswith("simharness")} == OUR_MODULES
+    assert "test_it" in rewritten
+    assert ("hypothesis.stateful" in rewritten) != uses_simharness

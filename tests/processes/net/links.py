@@ -51,7 +51,18 @@ class Link:
             self.stacks[target].receive(source, packet, self.now_ns)
         for stack in self.stacks.values():
             stack.advance(self.now_ns)
+        self._check_timers()
         return True
+
+    def _check_timers(self) -> None:
+        """Compare what the stacks remember of their timers with a scan of all connections."""
+        for stack in self.stacks.values():
+            connections = stack._connections.values()
+            assert all(one.expires_ns is None or one.expires_ns > self.now_ns for one in connections)
+            flushed = [one for one in connections if one not in stack._unflushed]
+            timers = {one: one.timer_ns for one in flushed if one.timer_ns is not None}
+            assert timers == {one: at_ns for one, at_ns in stack._timers_ns.items() if one not in stack._unflushed}
+            assert all(at_ns > self.now_ns for at_ns in timers.values())
 
     def run(self, until: Callable[[], object] = lambda: False) -> None:
         """Go on until `until()` is true or nothing is left to do."""
