@@ -53,9 +53,13 @@ class DatagramPort:
         self.on_ready: Callable[[], None] = lambda: None
         """The `on_ready` of its socket."""
 
+    def queued_bytes(self) -> int:
+        """Return the total size of the waiting datagrams."""
+        return sum(len(data) for data, _ in self.waiting)
+
     def receive(self, data: bytes, source: Endpoint) -> None:
         """Store a datagram if there is room."""
-        if self.remote in {None, source} and sum(len(data) for data, _ in self.waiting) < self.capacity:
+        if self.remote in {None, source} and self.queued_bytes() < self.capacity:
             self.waiting.append((data, source))
             self.arrivals += 1
             self.on_ready()

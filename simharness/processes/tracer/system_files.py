@@ -10,13 +10,14 @@ import errno
 import hashlib
 import os
 import re
+import socket
 import uuid
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.tracer import name_server
+from simharness.processes.tracer import name_server, socket_tables
 from simharness.processes.tracer.calls.clocks import TICK_NS
 from simharness.processes.tracer.calls.identity import KERNEL_RELEASE, MEMORY_BYTES, OPEN_FILES, USER_ID
 from simharness.processes.tracer.shared.protocol import HOME
@@ -76,6 +77,11 @@ _MACHINE_FILES: Final[dict[str, Callable[[Thread], str]]] = {
     "/etc/hosts": lambda thread: f"127.0.0.1 localhost\n{thread.machine.stack.address} {thread.machine.start.peer}\n",
     "/etc/hostname": lambda thread: f"{thread.machine.start.peer}\n",
     "/etc/machine-id": lambda thread: f"{_machine_id(thread).hex}\n",
+    "/proc/net/tcp": lambda thread: socket_tables.format_tcp_table(thread, socket.AF_INET),
+    "/proc/net/tcp6": lambda thread: socket_tables.format_tcp_table(thread, socket.AF_INET6),
+    "/proc/net/udp": lambda thread: socket_tables.format_udp_table(thread, socket.AF_INET),
+    "/proc/net/udp6": lambda thread: socket_tables.format_udp_table(thread, socket.AF_INET6),
+    "/proc/net/unix": socket_tables.format_unix_table,
     "/proc/stat": _processor_times,
     "/proc/uptime": lambda thread: f"{thread.machine.scheduler.now_ns // 1_000_000_000}.00 0.00\n",
     "/proc/sys/kernel/hostname": lambda thread: f"{thread.machine.start.peer}\n",
@@ -189,6 +195,8 @@ def _real_process_path(thread: Thread, match: re.Match[str]) -> str:
         raise failure(errno.ENOENT) from None
     if _PASSED_THROUGH.match(name):
         return f"/proc/{target.tid}/{name}"
+    if name.startswith("net/"):
+        return real_path(thread, f"/proc/{name}")
     real = Path(f"{thread.machine.disk.volatile}/proc/{pid}{match['task'] or ''}/{name}")
     if name == "task":
         _update_id_directories(thread, real, [processes.virtual_id(other.tid) for other in target.process.threads])
