@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 from simharness.processes.net.errors import failure
 from simharness.processes.net.names import overlap
+from simharness.processes.net.segments import DEFAULT_HOP_LIMIT
 from simharness.processes.net.stream import Connection, Endpoint
 
 _FIRST_EPHEMERAL_PORT: Final = 32_768
@@ -39,8 +40,21 @@ class Listener:
         self.on_ready()
 
 
+class ReceivedDatagram(NamedTuple):
+    """A datagram, with what the receiver can learn about it."""
+
+    data: bytes
+    source: Endpoint
+    local_address: str
+    """The address of this machine at which it arrived."""
+    destination: str
+    """The address that it was sent to. It differs from `local_address` for a broadcast or multicast."""
+    traffic_class: int = 0
+    hop_limit: int = DEFAULT_HOP_LIMIT
+
+
 class DatagramPort:
-    """A bound UDP port: received datagrams with their senders, oldest first."""
+    """A bound UDP port: received datagrams, oldest first."""
 
     def __init__(self, local: Endpoint) -> None:
         self.local = local
@@ -49,18 +63,18 @@ class DatagramPort:
         self.capacity = _DATAGRAM_BUFFER
         self.remote: Endpoint | None = None
         """If set, datagrams from other addresses are dropped."""
-        self.waiting: deque[tuple[bytes, Endpoint]] = deque()
+        self.waiting: deque[ReceivedDatagram] = deque()
         self.on_ready: Callable[[], None] = lambda: None
         """The `on_ready` of its socket."""
 
     def queued_bytes(self) -> int:
         """Return the total size of the waiting datagrams."""
-        return sum(len(data) for data, _ in self.waiting)
+        return sum(len(datagram.data) for datagram in self.waiting)
 
-    def receive(self, data: bytes, source: Endpoint) -> None:
+    def receive(self, datagram: ReceivedDatagram) -> None:
         """Store a datagram if there is room."""
-        if self.remote in {None, source} and self.queued_bytes() < self.capacity:
-            self.waiting.append((data, source))
+        if self.remote in {None, datagram.source} and self.queued_bytes() < self.capacity:
+            self.waiting.append(datagram)
             self.arrivals += 1
             self.on_ready()
 

@@ -9,11 +9,18 @@ import struct
 from typing import Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.net.names import ADDRESS_LENGTH, ANY, LOOPBACK, is_loopback, is_multicast, unpack_address
+from simharness.processes.net.names import (
+    ADDRESS_LENGTH,
+    ANY,
+    ETHERNET_INDEX,
+    LOOPBACK,
+    LOOPBACK_INDEX,
+    is_loopback,
+    is_multicast,
+    unpack_address,
+)
 
 _ALL_HOSTS: Final = "224.0.0.1"
-_LOOPBACK_INDEX: Final = 1
-_ETHERNET_INDEX: Final = 2
 _REQUEST: Final = struct.Struct("4s4si")
 """`ip_mreqn`: a group, and the address and the index of an interface. `ip_mreq` lacks the index."""
 
@@ -65,7 +72,7 @@ class MulticastGroups:
             request = bytes(ADDRESS_LENGTH) + request
         _, packed, index = _REQUEST.unpack_from(request.ljust(_REQUEST.size, b"\0"))
         # An index takes precedence over the address, unless it is 0.
-        address = {0: unpack_address(packed), _LOOPBACK_INDEX: LOOPBACK, _ETHERNET_INDEX: self._address}.get(index, "")
+        address = {0: unpack_address(packed), LOOPBACK_INDEX: LOOPBACK, ETHERNET_INDEX: self._address}.get(index, "")
         if is_loopback(address):
             return LOOPBACK
         if address not in {ANY, self._address}:

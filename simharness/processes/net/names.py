@@ -22,6 +22,11 @@ ANY6: Final = "::0"
 WILDCARDS: Final = (ANY, ANY6, ANY_OF_BOTH)
 MAPPED_PREFIX: Final = "::ffff:"
 BROADCAST: Final = "255.255.255.255"
+LOOPBACK_INDEX: Final = 1
+ETHERNET_INDEX: Final = 2
+"""The numbers of a machine's two interfaces."""
+LOOPBACK_MTU: Final = 65_536
+ETHERNET_MTU: Final = 1_500
 _REPLICA_SUFFIX: Final = re.compile(r"(?<=.)-[0-9]+$")
 _MULTICAST_FIRST_BYTES: Final = range(224, 240)
 _FIRST_ADDRESS: Final = 10 << 24
@@ -95,6 +100,11 @@ def as_ipv6(address: str) -> str:
 def is_loopback(address: str) -> bool:
     """Return whether `address` is an IPv4 or IPv6 loopback address."""
     return address.startswith("127.") or address == LOOPBACK6
+
+
+def interface_index(address: str) -> int:
+    """Return the number of the interface that has, or leads to, this address."""
+    return LOOPBACK_INDEX if is_loopback(address) else ETHERNET_INDEX
 
 
 def receivers_of(address: str) -> tuple[str, str, str]:

@@ -7,29 +7,42 @@ No method blocks: an operation that would block raises EAGAIN, and the caller wa
 
 import _socket as real
 import errno
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final, Self
 
-from simharness.processes.net.bound_ports import Binding, DatagramPort, Listener, PortTable
+from simharness.processes.net.bound_ports import Binding, DatagramPort, Listener, PortTable, ReceivedDatagram
+from simharness.processes.net.control_messages import ControlMessage, read_control
 from simharness.processes.net.errors import failure
 from simharness.processes.net.multicast import MulticastGroups
 from simharness.processes.net.names import (
     ANY,
     ANY6,
     ANY_OF_BOTH,
+    ETHERNET_INDEX,
+    ETHERNET_MTU,
     LOOPBACK,
     LOOPBACK6,
+    LOOPBACK_INDEX,
+    LOOPBACK_MTU,
     WILDCARDS,
+    interface_index,
     is_loopback,
+    is_multicast,
     is_to_all,
+    pack_address,
 )
 from simharness.processes.net.open_file import ENDED, FAILED, HUNG_UP, READABLE, WRITABLE, OpenFile
-from simharness.processes.net.socket_options import pair_of, tcp_options, value_of
+from simharness.processes.net.socket_options import OptionValues, may_fragment_to, pair_of, tcp_options, value_of
 from simharness.processes.net.stack import Stack
 from simharness.processes.net.stream import Connection, Endpoint, TcpState
 
 UNBOUND: Final = Endpoint(ANY, 0)
 _MAX_DATAGRAM: Final = 65_507
+_IPV4_HEADERS: Final = 28
+_IPV6_HEADERS: Final = 48
+"""Bytes of the IP and UDP headers, which count towards the MTU."""
+_MAX_SEGMENTS: Final = 64
+"""How many datagrams one call can send with UDP_SEGMENT."""
 
 
 def _destination(remote: Endpoint) -> Endpoint:
@@ -73,7 +86,7 @@ class InternetSocket(OpenFile):
             local = Endpoint(ANY6 if self.options.get("IPV6_V6ONLY") else ANY_OF_BOTH, local.port)
         if self.options.get("IPV6_V6ONLY") and ":" not in local.address:
             raise failure(errno.EINVAL)
-        is_own = local.address in {*WILDCARDS, self.stack.address} or is_loopback(local.address)
+        is_own = local.address in WILDCARDS or self.stack.is_local(local.address)
         if not is_own and not is_to_all(local.address):
             raise failure(errno.EADDRNOTAVAIL)
         self._binding = self._ports.bind(local, shared=self._shares_port())
@@ -90,6 +103,8 @@ class InternetSocket(OpenFile):
         if name.startswith("IPV6_") and self.family != real.AF_INET6:
             raise failure(errno.ENOPROTOOPT)
         if name.startswith("TCP_") and not isinstance(self, StreamSocket):
+            raise failure(errno.ENOPROTOOPT)
+        if name.startswith("UDP_") and not isinstance(self, DatagramSocket):
             raise failure(errno.ENOPROTOOPT)
         super().set_option(name, value, groups)
 
@@ -394,8 +409,7 @@ class DatagramSocket(InternetSocket):
         """Return the size of the oldest datagram."""
         if self._port is None or not self._port.waiting:
             return 0
-        data, _sender = self._port.waiting[0]
-        return len(data)
+        return len(self._port.waiting[0].data)
 
     def port(self) -> DatagramPort:
         """Return the socket's port. It is bound now if it has none."""
@@ -408,27 +422,68 @@ class DatagramSocket(InternetSocket):
         self._remote = None if remote is None else _destination(remote)
         self.port().remote = self._remote
 
-    def receive(self, *, keep: bool = False) -> tuple[bytes, Endpoint]:
-        """Return the oldest datagram and its sender."""
+    def receive(self, *, keep: bool = False) -> ReceivedDatagram:
+        """Return the oldest datagram."""
         if self._port is None or not self._port.waiting:
             raise failure(errno.EAGAIN)
         return self._port.waiting[0] if keep else self._port.waiting.popleft()
 
-    def send_to(self, data: bytes, target: Endpoint) -> int:
-        """Send one datagram.
+    def send_to(self, data: bytes, target: Endpoint, control: Sequence[ControlMessage] = ()) -> int:
+        """Send one datagram, or several with UDP_SEGMENT.
 
         Raises:
-            OSError: EMSGSIZE, ENETUNREACH, or EACCES for a broadcast without SO_BROADCAST.
+            OSError: EMSGSIZE, ENETUNREACH, EACCES for a broadcast without SO_BROADCAST, or EINVAL or
+                ENODEV for a bad control message.
         """
         if len(data) > _MAX_DATAGRAM:
             raise failure(errno.EMSGSIZE)
-        self.stack.send(self.port(), data, target, self.options)
+        local = self.port().local
+        source, overrides = read_control(control, self.family, target.address)
+        options = self.options | overrides
+        if source.interface:
+            options |= self._options_for_interface(source.interface, target.address)
+        if source.address not in WILDCARDS:
+            self._check_source_address(source.address, target.address)
+            local = Endpoint(source.address, local.port)
+        for datagram in self._split(data, target.address, options):
+            self.stack.send(local, datagram, target, options)
         self.stack.on_change()
         return len(data)
 
+    def _options_for_interface(self, interface: int, target: str) -> OptionValues:
+        """Return the options that send a datagram through this interface, or raise if it does not lead to `target`."""
+        addresses = {LOOPBACK_INDEX: LOOPBACK, ETHERNET_INDEX: self.stack.address}
+        if interface not in addresses:
+            raise failure(errno.ENODEV)
+        if is_multicast(target):
+            return {"IP_MULTICAST_IF": pack_address(addresses[interface])}
+        if interface != interface_index(target):
+            raise failure(errno.ENETUNREACH)
+        return {}
+
+    def _check_source_address(self, source: str, target: str) -> None:
+        if not self.stack.is_local(source):
+            raise failure(errno.EINVAL if ":" in source else errno.ENETUNREACH)
+        if is_loopback(source) and not self.stack.is_local(target) and not is_multicast(target):
+            raise failure(errno.EINVAL)
+
+    def _split(self, data: bytes, target: str, options: OptionValues) -> list[bytes]:
+        """Return the datagrams that carry `data`, or raise if they are too large for the interface."""
+        mtu = LOOPBACK_MTU if self.stack.is_local(target) else ETHERNET_MTU
+        max_unfragmented = mtu - (_IPV6_HEADERS if ":" in target else _IPV4_HEADERS)
+        segment_size = int(value_of(options, "UDP_SEGMENT"))
+        if segment_size and data:
+            segments = [data[start : start + segment_size] for start in range(0, len(data), segment_size)]
+            if len(segments[0]) > max_unfragmented or len(segments) > _MAX_SEGMENTS:
+                raise failure(errno.EINVAL)
+            return segments
+        if len(data) > max_unfragmented and not may_fragment_to(target, options):
+            raise failure(errno.EMSGSIZE)
+        return [data]
+
     def read(self, size: int) -> bytes:
         """Return a datagram. Bytes beyond `size` are lost."""
-        return self.receive()[0][:size]
+        return self.receive().data[:size]
 
     def write(self, data: memoryview) -> int:
         """Send a datagram to the connected address."""

@@ -13,20 +13,34 @@ Any other option is refused rather than silently ignored.
 import _socket as real
 import errno
 import struct
+import sys
+from collections.abc import Iterable
 from typing import Final
 
 from simharness.processes.net.errors import failure
 from simharness.processes.net.multicast import MulticastGroups
-from simharness.processes.net.names import pack_address
+from simharness.processes.net.names import is_multicast, pack_address
+from simharness.processes.net.segments import DEFAULT_HOP_LIMIT
 from simharness.processes.net.tcp_options import SECOND, TcpOptions
 
 _LEVEL_BY_PREFIX: Final = {
     "SO_": real.SOL_SOCKET,
     "TCP_": real.IPPROTO_TCP,
+    "UDP_": real.IPPROTO_UDP,
     "IP_": real.IPPROTO_IP,
     "IPV6_": real.IPPROTO_IPV6,
 }
-_UNNAMED: Final = {"IP_RECVERR": 11, "IPV6_RECVERR": 25}
+_UNNAMED: Final = {
+    "IP_PKTINFO": 8,
+    "IP_MTU_DISCOVER": 10,
+    "IP_RECVERR": 11,
+    "IP_RECVTTL": 12,
+    "IPV6_MTU_DISCOVER": 23,
+    "IPV6_RECVERR": 25,
+    "IPV6_DONTFRAG": 62,
+    "UDP_SEGMENT": 103,
+    "UDP_GRO": 104,
+}
 """Numbers on Linux that not every Python has a name for."""
 _MAX_BUFFER: Final = 212_992
 _MIN_BUFFERS: Final = {"SO_SNDBUF": 4_608, "SO_RCVBUF": 2_304}
@@ -35,8 +49,15 @@ _VALID_RANGES: Final = {
     "TCP_KEEPCNT": range(1, 128),
     "TCP_USER_TIMEOUT": range(1 << 31),
     "TCP_MAXSEG": range(32_768),
-    "IP_MULTICAST_TTL": range(-1, 256),
+    "UDP_SEGMENT": range(1 << 16),
+    "IP_TTL": range(1, 256),
+    **dict.fromkeys(("IP_MULTICAST_TTL", "IPV6_UNICAST_HOPS", "IPV6_TCLASS"), range(256)),
+    **dict.fromkeys(("IP_MTU_DISCOVER", "IPV6_MTU_DISCOVER"), range(6)),
 }
+_RESETTABLE: Final = ("IP_TTL", "IP_MULTICAST_TTL", "IPV6_UNICAST_HOPS", "IPV6_TCLASS")
+"""The value -1 sets these options back to their defaults."""
+_MODES_WITHOUT_FRAGMENTS: Final = (2, 3, 4)
+"""IP_PMTUDISC_DO, IP_PMTUDISC_PROBE and IP_PMTUDISC_INTERFACE. IPv6 uses the same numbers."""
 _STRUCTS: Final = {
     "SO_LINGER": struct.Struct("ii"),
     **dict.fromkeys(("SO_RCVTIMEO", "SO_SNDTIMEO"), struct.Struct("ll")),
@@ -53,7 +74,10 @@ SIMULATED: Final = (
     "TCP_NODELAY",
     "TCP_CORK",
     "IPV6_V6ONLY",
-    "IPV6_RECVPKTINFO",
+    "IP_TOS",
+    "IPV6_DONTFRAG",
+    *("IP_PKTINFO", "IP_RECVTOS", "IP_RECVTTL"),
+    *("IPV6_RECVPKTINFO", "IPV6_RECVTCLASS", "IPV6_RECVHOPLIMIT"),
     "IP_MULTICAST_LOOP",
     "IP_MULTICAST_IF",
     *_MEMBERSHIPS,
@@ -62,8 +86,8 @@ SIMULATED: Final = (
     *_STRUCTS,
 )
 UNOBSERVABLE: Final = {
-    "no router is between two machines": ("IP_TTL", "IPV6_UNICAST_HOPS"),
-    "links have no priorities": ("IP_TOS", "IPV6_TCLASS", "SO_PRIORITY"),
+    "links have no priorities": ("SO_PRIORITY",),
+    "datagrams are never coalesced": ("UDP_GRO",),
     "no ICMP message arrives": ("IP_RECVERR", "IPV6_RECVERR"),
     "no acknowledgement is delayed": ("TCP_QUICKACK",),
     "urgent data is refused": ("SO_OOBINLINE",),
@@ -82,23 +106,25 @@ _ONLY_STORED: Final = (*[name for names in UNOBSERVABLE.values() for name in nam
 _READ_ONLY: Final = ("SO_TYPE", "SO_ERROR", "SO_ACCEPTCONN", "SO_DOMAIN", "SO_PROTOCOL")
 
 
-def _index_names() -> dict[tuple[int, int], str]:
-    """Map (level, number) to the name of each supported option that this platform defines."""
-    names = {}
-    for name in (*SIMULATED, *_ONLY_STORED, *_READ_ONLY):
-        number = getattr(real, name, _UNNAMED.get(name))
+def option_numbers(names: Iterable[str]) -> dict[str, tuple[int, int]]:
+    """Return the level and the number of each of these options or control messages that this platform defines."""
+    unnamed = _UNNAMED if sys.platform == "linux" else {}
+    numbers = {}
+    for name in names:
+        number = getattr(real, name, unnamed.get(name))
         if number is not None:
             prefix = name.partition("_")[0] + "_"
-            names[int(_LEVEL_BY_PREFIX[prefix]), number] = name
-    return names
+            numbers[name] = int(_LEVEL_BY_PREFIX[prefix]), number
+    return numbers
 
 
-_NAMES: Final = _index_names()
+_NAMES: Final = {numbers: name for name, numbers in option_numbers((*SIMULATED, *_ONLY_STORED, *_READ_ONLY)).items()}
 _DEFAULTS: Final[dict[str, int | bytes]] = {
     **dict.fromkeys(_MIN_BUFFERS, _MAX_BUFFER),
     **{name: bytes(layout.size) for name, layout in _STRUCTS.items()},
     **dict.fromkeys(("IP_MULTICAST_LOOP", "IPV6_MULTICAST_LOOP", "IP_MULTICAST_TTL", "IPV6_MULTICAST_HOPS"), 1),
-    **dict.fromkeys(("IP_TTL", "IPV6_UNICAST_HOPS"), 64),
+    **dict.fromkeys(("IP_TTL", "IPV6_UNICAST_HOPS"), DEFAULT_HOP_LIMIT),
+    **dict.fromkeys(("IP_MTU_DISCOVER", "IPV6_MTU_DISCOVER"), 1),  # IP_PMTUDISC_WANT
     "TCP_KEEPIDLE": TcpOptions().keepalive_idle_ns // SECOND,
     "TCP_KEEPINTVL": TcpOptions().keepalive_interval_ns // SECOND,
     "TCP_KEEPCNT": TcpOptions().keepalive_probes,
@@ -163,6 +189,10 @@ def _validate_value(name: str, value: int | bytes) -> int | bytes:
             raise failure(errno.EINVAL)
         return value[: _STRUCTS[name].size]
     number = _as_int(value)
+    if name in _RESETTABLE and number == -1:
+        return _DEFAULTS.get(name, 0)
+    if name == "IP_TOS":
+        return number % 256
     if name in _VALID_RANGES and number not in _VALID_RANGES[name]:
         raise failure(errno.EINVAL)
     if name in _MIN_BUFFERS:
@@ -183,6 +213,25 @@ def value_of(options: OptionValues, name: str) -> int | bytes:
 def pair_of(options: OptionValues, name: str) -> tuple[int, ...]:
     """Return (seconds, microseconds) for a timeout, or (is on, seconds) for SO_LINGER."""
     return _STRUCTS[name].unpack(bytes(value_of(options, name)))
+
+
+def traffic_class_to(address: str, options: OptionValues) -> int:
+    """Return the traffic class of a datagram to this address."""
+    return int(value_of(options, "IPV6_TCLASS" if ":" in address else "IP_TOS"))
+
+
+def hop_limit_to(address: str, options: OptionValues) -> int:
+    """Return the hop limit of a datagram to this address."""
+    if ":" in address:
+        return int(value_of(options, "IPV6_UNICAST_HOPS"))
+    return int(value_of(options, "IP_MULTICAST_TTL" if is_multicast(address) else "IP_TTL"))
+
+
+def may_fragment_to(address: str, options: OptionValues) -> bool:
+    """Tell whether a datagram to this address may be larger than the MTU."""
+    if ":" in address:
+        return options.get("IPV6_MTU_DISCOVER") not in _MODES_WITHOUT_FRAGMENTS and not options.get("IPV6_DONTFRAG")
+    return options.get("IP_MTU_DISCOVER") not in _MODES_WITHOUT_FRAGMENTS
 
 
 def tcp_options(options: OptionValues) -> TcpOptions:

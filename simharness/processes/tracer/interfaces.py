@@ -11,7 +11,14 @@ from collections import deque
 from typing import Final, NamedTuple
 
 from simharness.processes.net.errors import failure
-from simharness.processes.net.names import LOOPBACK, pack_address
+from simharness.processes.net.names import (
+    ETHERNET_INDEX,
+    ETHERNET_MTU,
+    LOOPBACK,
+    LOOPBACK_INDEX,
+    LOOPBACK_MTU,
+    pack_address,
+)
 from simharness.processes.net.open_file import READABLE, WRITABLE, OpenFile
 from simharness.processes.tracer.abi.c_types import INT, UINT, USHORT, aligned
 from simharness.processes.tracer.abi.inet import SockAddrIn
@@ -135,22 +142,22 @@ class Interfaces:
         packed_address = pack_address(address)
         self.all = (
             _Interface(
-                number=1,
+                number=LOOPBACK_INDEX,
                 name=b"lo",
                 address=pack_address(LOOPBACK),
                 flags=_UP_FLAGS | IFF_LOOPBACK,
                 hardware_type=ARPHRD_LOOPBACK,
                 hardware_address=b"\0\0\0\0\0\0",
-                mtu=65_536,
+                mtu=LOOPBACK_MTU,
             ),
             _Interface(
-                number=2,
+                number=ETHERNET_INDEX,
                 name=b"eth0",
                 address=packed_address,
                 flags=_UP_FLAGS | IFF_BROADCAST | IFF_MULTICAST,
                 hardware_type=ARPHRD_ETHER,
                 hardware_address=_LOCAL_HARDWARE_PREFIX + packed_address,
-                mtu=1_500,
+                mtu=ETHERNET_MTU,
             ),
         )
 

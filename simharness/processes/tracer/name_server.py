@@ -9,7 +9,8 @@ import struct
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from simharness.processes.net.names import is_address, pack_address
+from simharness.processes.net.bound_ports import ReceivedDatagram
+from simharness.processes.net.names import LOOPBACK, is_address, pack_address
 from simharness.processes.net.socket_files import DatagramSocket
 from simharness.processes.net.stream import Endpoint
 
@@ -88,7 +89,8 @@ class NameServer:
             reply = _encode_reply(question, _NO_SUCH_NAME, [])
         else:
             reply = _encode_reply(question, _NO_ERROR, records)
-        deliver = partial(client.port().receive, reply, ADDRESS)
+        datagram = ReceivedDatagram(reply, ADDRESS, local_address=LOOPBACK, destination=LOOPBACK)
+        deliver = partial(client.port().receive, datagram)
         if delay_ns:
             machine.scheduler.set_timer(now_ns + delay_ns, deliver)
         else:

@@ -16,12 +16,14 @@ import sys
 import threading
 import time
 import weakref
-from socket import IPPROTO_TCP, SOL_SOCKET
+from socket import IPPROTO_IP, IPPROTO_IPV6, IPPROTO_TCP, IPPROTO_UDP, SOL_SOCKET
 
 PROBES = {}
 LIMITS = {}
 """The probes that differ, each with the words of docs/reference/programs.md that say so."""
 HERE = "127.0.0.1", 0
+IP_PKTINFO, IP_MTU_DISCOVER, IP_RECVTTL, IPV6_MTU_DISCOVER, UDP_SEGMENT, UDP_GRO = 8, 10, 12, 23, 103, 104
+"""Python 3.11 lacks these names."""
 
 
 def probe(function):
@@ -418,6 +420,136 @@ def multicast_needs_a_membership():
     near.sendto(b"after", far.getsockname())
     foreign = outcome(near.setsockopt, socket.IPPROTO_IP, socket.IP_MULTICAST_IF, socket.inet_aton("203.0.113.77"))
     return results, far.recv(9), change(socket.IP_ADD_MEMBERSHIP, "10.0.0.1"), foreign
+
+
+def curious_port(family=socket.AF_INET, host="127.0.0.1"):
+    """Return a UDP socket that asks for all control messages."""
+    sock = socket.socket(family, socket.SOCK_DGRAM)
+    for option in (IP_PKTINFO, socket.IP_RECVTOS, IP_RECVTTL):
+        sock.setsockopt(IPPROTO_IP, option, 1)
+    if family == socket.AF_INET6:
+        sock.setsockopt(IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        for option in (socket.IPV6_RECVPKTINFO, socket.IPV6_RECVTCLASS, socket.IPV6_RECVHOPLIMIT):
+            sock.setsockopt(IPPROTO_IPV6, option, 1)
+    sock.bind((host, 0))
+    return sock
+
+
+def exchange(near, far, *control, host=None):
+    """Send a datagram with these control messages. Return the error, or the receiver's control messages and sender."""
+    own_host, port = far.getsockname()[:2]
+    sent = outcome(near.sendmsg, [b"x"], control, 0, (host or own_host, port))
+    if sent != 1:
+        return sent
+    _, received, flags, sender = far.recvmsg(1, 256)
+    return received, flags, sender[0]
+
+
+def number_message(level, kind, value, layout="i"):
+    return level, kind, struct.pack(layout, value)
+
+
+def source_message(host, interface=0):
+    if ":" in host:
+        return (
+            IPPROTO_IPV6,
+            socket.IPV6_PKTINFO,
+            struct.pack("16si", socket.inet_pton(socket.AF_INET6, host), interface),
+        )
+    return IPPROTO_IP, IP_PKTINFO, struct.pack("i4s4x", interface, socket.inet_aton(host))
+
+
+@probe
+def control_messages_report_the_header():
+    near, far = udp_port(), curious_port(host="127.0.0.5")
+    near.setsockopt(IPPROTO_IP, socket.IP_TOS, 0x12), near.setsockopt(IPPROTO_IP, socket.IP_TTL, 9)
+    overrides = number_message(IPPROTO_IP, socket.IP_TOS, 1, "B"), number_message(IPPROTO_IP, socket.IP_TTL, 200)
+    of_other_version = number_message(IPPROTO_IPV6, socket.IPV6_TCLASS, 3)
+    return exchange(near, far, *overrides), exchange(near, far, of_other_version), exchange(far, near)
+
+
+@probe
+def control_messages_choose_the_source():
+    near, far = udp_port(), udp_port()
+    sources = ("127.0.0.9", 0), ("127.0.0.9", 1), ("0.0.0.0", 1), ("203.0.113.77", 0), ("0.0.0.0", 99_999)
+    return [exchange(near, far, source_message(*source)) for source in sources]
+
+
+@probe
+def control_messages_are_validated():
+    near, far = udp_port(), udp_port()
+    malformed = (
+        number_message(IPPROTO_IP, socket.IP_TOS, 256),
+        number_message(IPPROTO_IP, socket.IP_TTL, 0),
+        number_message(IPPROTO_IP, socket.IP_TTL, 1, "B"),
+        number_message(IPPROTO_IP, IP_PKTINFO, 0),
+        number_message(IPPROTO_UDP, UDP_SEGMENT, 100),
+    )
+    return [exchange(near, far, message) for message in malformed]
+
+
+@probe
+def control_messages_are_cut_to_the_buffer():
+    near, far = udp_port(), curious_port()
+    near.setsockopt(IPPROTO_IP, socket.IP_TTL, 9), near.sendto(b"x", far.getsockname())
+    results = [far.recvmsg(1, size, socket.MSG_PEEK)[1:3] for size in (0, 15, 16, 20, 28, 32, 50, 72, 73)]
+    return results, far.recvmsg_into([bytearray(1)], 256)[:3]
+
+
+@probe
+def control_messages_of_a_multicast():
+    near, far = socket.socket(type=socket.SOCK_DGRAM), curious_port(host="239.1.2.4")
+    far.setsockopt(IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, socket.inet_aton("239.1.2.4") + socket.inet_aton(HERE[0]))
+    return exchange(near, far, source_message(HERE[0], 1))
+
+
+@probe
+def control_messages_of_ipv6():
+    near, far, mapped = curious_port(socket.AF_INET6, "::1"), curious_port(socket.AF_INET6, "::1"), "::ffff:127.0.0.1"
+    near.setsockopt(IPPROTO_IPV6, socket.IPV6_TCLASS, 0x12), near.setsockopt(IPPROTO_IPV6, socket.IPV6_UNICAST_HOPS, 9)
+    messages = (
+        number_message(IPPROTO_IPV6, socket.IPV6_TCLASS, 2),
+        number_message(IPPROTO_IPV6, socket.IPV6_HOPLIMIT, 200),
+        number_message(IPPROTO_IP, socket.IP_TOS, 1),
+        *[source_message(host) for host in ("::", "::1", "2001:db8::1", "::ffff:127.0.0.9", "127.0.0.9")],
+    )
+    near4, far4 = curious_port(socket.AF_INET6, mapped), curious_port(socket.AF_INET6, mapped)
+    near4.setsockopt(IPPROTO_IP, socket.IP_TTL, 9)
+    return [(exchange(near, far, message), exchange(near4, far4, message)) for message in messages]
+
+
+@probe
+def one_call_sends_several_datagrams():
+    near, far = udp_port(), udp_port()
+    near.connect(far.getsockname()), near.setsockopt(IPPROTO_UDP, UDP_SEGMENT, 3)
+    counts = near.send(b"abcdefg"), near.sendmsg([b"abc", b"de"], [number_message(IPPROTO_UDP, UDP_SEGMENT, 4, "H")])
+    return counts, [far.recv(9) for _ in range(5)], outcome(near.send, bytes(3_000))
+
+
+@probe
+def values_of_ipv6_and_udp_options():
+    options = (
+        *[(IPPROTO_IP, option) for option in (socket.IP_TOS, IP_MTU_DISCOVER, socket.IP_MULTICAST_TTL)],
+        *[(IPPROTO_IPV6, option) for option in (socket.IPV6_TCLASS, IPV6_MTU_DISCOVER)],
+        (IPPROTO_UDP, UDP_SEGMENT),
+    )
+    sock = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
+    results = [
+        (outcome(sock.setsockopt, *option, value), sock.getsockopt(*option))
+        for option in options
+        for value in (2, -1, 6, 256)
+    ]
+    return results, [outcome(each.setsockopt, IPPROTO_UDP, UDP_GRO, 1) for each in (sock, socket.socket())]
+
+
+@probe
+def ipv6_datagrams_that_may_not_be_fragmented():
+    results = []
+    for option, value in ((socket.IPV6_DONTFRAG, 1), *[(IPV6_MTU_DISCOVER, mode) for mode in range(6)]):
+        sock = curious_port(socket.AF_INET6, "::1")
+        sock.setsockopt(IPPROTO_IPV6, option, value)
+        results.append([outcome(sock.sendto, bytes(size), sock.getsockname()) for size in (65_488, 65_489)])
+    return results
 
 
 @limit("urgent data is refused")

@@ -73,7 +73,7 @@ def test_what_is_not_simulated_fails_the_run() -> None:
     """It does so even if the guest ignores the error."""
     attempts = {
         "system call msgget": "LIBC.msgget(0, 0o1600)",
-        "control message 103 of level 17": "socket(AF_INET, SOCK_DGRAM).sendmsg([b'xx'], [(17, 103, b'11')], 0, HERE)",
+        "control message 61 of level 1": "socket(AF_INET, SOCK_DGRAM).sendmsg([b'x'], [(1, 61, bytes(8))], 0, HERE)",
         "control message 2 of level 1": "socketpair()[0].sendmsg([b'x'], [(1, SCM_CREDENTIALS, bytes(12))])",
         "futex with priority inheritance": f"LIBC.syscall({CALL_NUMBERS['futex']}, bytes(4), 6, 0, None)",
         "a signal to all processes": "os.kill(-1, 0)",

@@ -232,12 +232,12 @@ def test_datagrams_reach_the_bound_port_or_nothing() -> None:
     link = Link("a", "b")
     stacks = link.stacks
     here, there = (stacks[peer].open_port(Endpoint(ANY, 53)) for peer in "ab")
-    stacks["a"].send(here, b"hello", Endpoint(stacks["b"].address, 53))
-    stacks["a"].send(here, b"hello", Endpoint(stacks["b"].address, 54))
-    stacks["a"].send(here, b"myself", Endpoint("127.0.0.1", 53))
+    stacks["a"].send(here.local, b"hello", Endpoint(stacks["b"].address, 53), {})
+    stacks["a"].send(here.local, b"hello", Endpoint(stacks["b"].address, 54), {})
+    stacks["a"].send(here.local, b"myself", Endpoint("127.0.0.1", 53), {})
     link.run()
-    assert list(there.waiting) == [(b"hello", Endpoint(stacks["a"].address, 53))]
-    assert list(here.waiting) == [(b"myself", Endpoint("127.0.0.1", 53))]
+    assert [(got.data, got.source) for got in there.waiting] == [(b"hello", Endpoint(stacks["a"].address, 53))]
+    assert [(got.data, got.source) for got in here.waiting] == [(b"myself", Endpoint("127.0.0.1", 53))]
     assert link.carried == 2
 
 
@@ -288,7 +288,7 @@ def test_multicast_reaches_the_members(options: dict[str, int | bytes], receiver
     for peer, stack in link.stacks.items():
         stack.groups.change(ports[peer], bytes([239, 0, 0, peer == "c", 0, 0, 0, 0]), joins=True)
     link.stacks["d"].groups.leave_all(ports["d"])
-    link.stacks["a"].send(ports["a"], b"x", Endpoint("239.0.0.0", 53), options)
+    link.stacks["a"].send(ports["a"].local, b"x", Endpoint("239.0.0.0", 53), options)
     link.run()
     assert "".join(peer for peer, port in ports.items() if port.waiting) == receivers
 

@@ -13,9 +13,10 @@ import sys
 import types
 import warnings
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from simharness.processes.net import socket_options
+from simharness.processes.net import control_messages, socket_options
+from simharness.processes.net.control_messages import ControlMessage
 from simharness.processes.net.errors import failure
 from simharness.processes.net.names import as_ipv6
 from simharness.processes.net.open_file import READABLE, WRITABLE, OpenFile
@@ -33,8 +34,6 @@ _TYPE_FLAGS: Final = 0o2004000
 """SOCK_NONBLOCK and SOCK_CLOEXEC: flags that callers add to the socket type."""
 _NONBLOCK: Final = 0o4000
 _ERROR_QUEUE: Final = getattr(real, "MSG_ERRQUEUE", 0)
-_PKTINFO: Final = int(real.IPPROTO_IPV6), getattr(real, "IPV6_PKTINFO", -1)
-"""The level and type of the control message that carries a datagram's destination address."""
 _UNCHANGED_MEMBERS: Final = (
     *("ntohs", "ntohl", "htons", "htonl", "inet_aton", "inet_ntoa", "inet_pton", "inet_ntop", "CMSG_LEN", "CMSG_SPACE"),
     *("error", "herror", "gaierror", "timeout", "CAPI"),
@@ -45,6 +44,14 @@ _UNCHANGED_MEMBERS: Final = (
 def _refuse_urgent(flags: int) -> None:
     if flags & real.MSG_OOB:
         raise NotSimulatedError(errno.EOPNOTSUPP, "urgent data (MSG_OOB) is not simulated. Do without it")
+
+
+class _Received(NamedTuple):
+    """The result of a read. Only a datagram has a sender's address and control messages."""
+
+    data: bytes
+    address: Any = None
+    control: tuple[ControlMessage, ...] = ()
 
 
 class Socket:
@@ -238,11 +245,12 @@ class Socket:
 
     def recv(self, size: int, flags: int = 0, /) -> bytes:
         """Receive up to `size` bytes."""
-        return self._receive(size, flags)[0]
+        return self._receive(size, flags).data
 
     def recvfrom(self, size: int, flags: int = 0, /) -> tuple[bytes, Any]:
         """Receive up to `size` bytes, with the sender of a datagram."""
-        return self._receive(size, flags)
+        received = self._receive(size, flags)
+        return received.data, received.address
 
     def recv_into(self, buffer: Any, nbytes: int = 0, flags: int = 0) -> int:
         """Receive into a buffer."""
@@ -255,36 +263,35 @@ class Socket:
             raise ValueError(
                 "negative buffersize in recv_into" if nbytes < 0 else "buffer too small for requested bytes"
             )
-        data, address = self._receive(nbytes or len(view), flags)
+        data, address, _control = self._receive(nbytes or len(view), flags)
         view[: len(data)] = data
         return len(data), address
 
     def recvmsg(self, bufsize: int, ancbufsize: int = 0, flags: int = 0, /) -> tuple[bytes, list[Any], int, Any]:
-        """Receive a message. The only supported ancillary data is IPV6_PKTINFO (RFC 3542)."""
-        data, address = self._receive(bufsize, flags)
-        file = self._require_open()
-        if not (ancbufsize and isinstance(file, DatagramSocket) and file.options.get("IPV6_RECVPKTINFO")):
-            return data, [], 0, address
-        destination = real.inet_pton(real.AF_INET6, as_ipv6(KERNEL.stack.address))
-        interface_index = bytes(4)
-        return data, [(*_PKTINFO, destination + interface_index)], 0, address
+        """Receive data, with the control messages that fit into `ancbufsize` bytes."""
+        return self._receive_message(bufsize, ancbufsize, flags)
 
     def recvmsg_into(
         self, buffers: Iterable[Any], ancbufsize: int = 0, flags: int = 0, /
     ) -> tuple[int, list[Any], int, Any]:
-        """Receive into several buffers without control messages."""
-        del ancbufsize
+        """Receive into several buffers."""
         views = [memoryview(buffer).cast("B") for buffer in buffers]
-        data, address = self._receive(sum(map(len, views)), flags)
+        data, control, result_flags, address = self._receive_message(sum(map(len, views)), ancbufsize, flags)
         start = 0
         for view in views:
             part = data[start : start + len(view)]
             view[: len(part)] = part
             start += len(part)
-        return len(data), [], 0, address
+        return len(data), control, result_flags, address
 
-    def _receive(self, size: int, flags: int) -> tuple[bytes, Any]:
-        """Wait for data, and return it with the sender's address. The address is None for streams."""
+    def _receive_message(self, size: int, control_size: int, flags: int) -> tuple[bytes, list[Any], int, Any]:
+        data, address, control = self._receive(size, flags)
+        fitting = control_messages.fit_into(control, control_size)
+        result_flags = 0 if fitting == control else int(real.MSG_CTRUNC)
+        return data, [tuple(message) for message in fitting], result_flags, address
+
+    def _receive(self, size: int, flags: int) -> _Received:
+        """Wait for data, and return it."""
         if size < 0:
             raise ValueError("negative buffersize in recv")
         _refuse_urgent(flags)
@@ -297,10 +304,11 @@ class Socket:
         limit_ns = 0 if flags & real.MSG_DONTWAIT else self._timeout_ns
         wait_for(file, READABLE, limit_ns)
         if isinstance(file, DatagramSocket):
-            data, sender = file.receive(keep=is_peek)
-            return data[:size], self._address_tuple(sender)
+            datagram = file.receive(keep=is_peek)
+            control = control_messages.describe_datagram(datagram, file.options)
+            return _Received(datagram.data[:size], self._address_tuple(datagram.source), control)
         if is_peek and isinstance(file, PipeEnd) and file.source is not None:
-            return bytes(file.source.data[:size]), None
+            return _Received(bytes(file.source.data[:size]))
         data = file.read(size, keep=is_peek) if isinstance(file, StreamSocket) else file.read(size)
         # With a timeout, Python makes the descriptor non-blocking, and Linux then ignores MSG_WAITALL.
         waits_for_all = flags & real.MSG_WAITALL and limit_ns is None and not is_peek
@@ -313,7 +321,7 @@ class Socket:
             if not chunk:
                 break
             data += chunk
-        return data, None
+        return _Received(data)
 
     def send(self, data: Any, flags: int = 0, /) -> int:
         """Send bytes, and return the count. Only a blocking socket without a timeout waits to send all."""
@@ -349,10 +357,16 @@ class Socket:
         self, buffers: Iterable[Any], ancdata: Sequence[Any] = (), flags: int = 0, address: Any = None, /
     ) -> int:
         """Send several buffers as one."""
-        if any((level, kind) != _PKTINFO for level, kind, _ in ancdata):
+        control = [ControlMessage(level, kind, bytes(data)) for level, kind, data in ancdata]
+        if not all(map(control_messages.is_simulated, control)):
             raise failure(errno.EOPNOTSUPP)
         data = b"".join(bytes(buffer) for buffer in buffers)
-        return self.send(data, flags) if address is None else self.sendto(data, address)
+        file = self._require_open()
+        if not isinstance(file, DatagramSocket):
+            return self.send(data, flags)
+        _refuse_urgent(flags)
+        target = file.remote if address is None else resolver.endpoint(address, self._family)
+        return file.send_to(data, target, control)
 
     def shutdown(self, how: int, /) -> None:
         """Close one direction or both."""

@@ -9,6 +9,7 @@ HEADERS: Final = ("sys/socket.h", "sys/un.h")
 # The module `socket` has most of these flags, but as a slow `IntFlag`.
 MSG_OOB: Final = 0x1
 MSG_PEEK: Final = 0x2
+MSG_CTRUNC: Final = 0x8
 MSG_TRUNC: Final = 0x20
 MSG_DONTWAIT: Final = 0x40
 MSG_WAITALL: Final = 0x100

@@ -21,6 +21,7 @@ from collections.abc import Generator, Sequence
 from typing import Final
 
 from simharness.processes.containment.write_access import Change
+from simharness.processes.net.control_messages import ControlMessage
 from simharness.processes.net.errors import failure
 from simharness.processes.tracer.abi.c_types import INT, LONG, UINT, Int, as_uint
 from simharness.processes.tracer.abi.fcntl import (
@@ -261,10 +262,9 @@ def _sendto(
 @handles("sendmsg")
 def _sendmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> HandlerResult:
     header = MsgHdr.read(thread, message)
-    if header.controllen:
-        sockets.check_control_data(thread, descriptor, thread.read(header.control, header.controllen))
+    control = sockets.read_control_messages(thread, descriptor, header)
     target = thread.read(header.name, header.namelen) if header.name and header.namelen else b""
-    return _send(thread, descriptor, _read_iovecs(thread, header.iov, header.iovlen), flags, target)
+    return _send(thread, descriptor, _read_iovecs(thread, header.iov, header.iovlen), flags, target, control)
 
 
 @handles("sendmmsg", "recvmmsg")
@@ -285,12 +285,19 @@ def _transfer_first_message(
     return 1
 
 
-def _send(thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, target: bytes = b"") -> HandlerResult:
+def _send(
+    thread: Thread,
+    descriptor: int,
+    buffers: Buffers,
+    flags: int = 0,
+    target: bytes = b"",
+    control: Sequence[ControlMessage] = (),
+) -> HandlerResult:
     """Dispatch a write by the kind of file. `target` is the destination `sockaddr`, or empty."""
     link = link_of(thread, descriptor)
     machine = thread.machine
     if (virtual := machine.virtual_files.by_link.get(link)) is not None:
-        return sockets.send(thread, descriptor, virtual, _gather(thread, buffers), flags, target)
+        return sockets.send(thread, descriptor, virtual, _gather(thread, buffers), flags, target, control)
     if (stream := machine.streams.get(link)) is not None:
         data = _gather(thread, buffers)
         machine.output.print(stream, data, is_muted=thread.is_muted)

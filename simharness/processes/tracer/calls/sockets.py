@@ -17,31 +17,23 @@ import os
 import select
 import signal
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from simharness.processes.net import socket_options
+from simharness.processes.net import control_messages, socket_options
+from simharness.processes.net.control_messages import ControlMessage
 from simharness.processes.net.errors import failure
 from simharness.processes.net.names import MAPPED_PREFIX, as_ipv6
-from simharness.processes.net.open_file import FAILED, HUNG_UP, READABLE, WRITABLE, OpenFile
+from simharness.processes.net.open_file import FAILED, HUNG_UP, READABLE, WRITABLE
 from simharness.processes.net.socket_files import DatagramSocket, InternetSocket, StreamSocket
 from simharness.processes.net.stream import Endpoint
 from simharness.processes.tracer.abi.c_types import INT, LONG, USHORT, Int, aligned
-from simharness.processes.tracer.abi.inet import (
-    IP_PKTINFO,
-    IP_TOS,
-    IP_TTL,
-    IPV6_HOPLIMIT,
-    IPV6_PKTINFO,
-    IPV6_TCLASS,
-    In6PktInfo,
-    SockAddrIn,
-    SockAddrIn6,
-)
+from simharness.processes.tracer.abi.inet import SockAddrIn, SockAddrIn6
 from simharness.processes.tracer.abi.native import SCRATCH_ADDRESS
 from simharness.processes.tracer.abi.netlink import SockAddrNl
 from simharness.processes.tracer.abi.socket import (
+    MSG_CTRUNC,
     MSG_DONTWAIT,
     MSG_ERRQUEUE,
     MSG_FASTOPEN,
@@ -85,13 +77,6 @@ _UNIX_FAMILY: Final = USHORT.pack(socket.AF_UNIX)
 _PATH_OFFSET: Final = SockAddrUn.offset("path")
 _KERNEL_ADDRESS: Final = bytes(SockAddrNl(family=socket.AF_NETLINK, pid=0))
 _FAILED_OR_HUNG_UP: Final = FAILED | HUNG_UP
-_IGNORED_CONTROL_MESSAGES: Final = (
-    *[(socket.IPPROTO_IP, kind) for kind in (IP_TOS, IP_TTL, IP_PKTINFO)],
-    *[(socket.IPPROTO_IPV6, kind) for kind in (IPV6_TCLASS, IPV6_HOPLIMIT, IPV6_PKTINFO)],
-)
-"""These set a datagram's priority, hop limit and source. They are safe to ignore, because a machine
-has one address and there are no routers.
-"""
 _REAL_CONTROL_OPTIONS: Final = (
     *(SO_PASSCRED, SO_PASSSEC, SO_PASSPIDFD),
     *(SO_TIMESTAMP_OLD, SO_TIMESTAMPNS_OLD, SO_TIMESTAMPING_OLD),
@@ -133,15 +118,29 @@ def timeout_ns_of(thread: Thread, descriptor: int, event: int) -> int | None:
     return None if timeout_ns == 0 else timeout_ns
 
 
-def check_control_data(thread: Thread, descriptor: int, data: bytes) -> None:
-    """Reject the control messages of `sendmsg` whose effect is not simulated."""
+def read_control_messages(thread: Thread, descriptor: int, header: MsgHdr) -> list[ControlMessage]:
+    """Return the control messages of `sendmsg`, or refuse the call if the effect of one is not simulated."""
+    if not header.controllen:
+        return []
     is_real = thread.machine.virtual_files.find(thread, descriptor) is None
-    allowed = ((socket.SOL_SOCKET, socket.SCM_RIGHTS),) if is_real else _IGNORED_CONTROL_MESSAGES
+    data = thread.read(header.control, header.controllen)
+    messages = []
     while len(data) >= CMsgHdr.SIZE:
-        header = CMsgHdr.unpack(data)
-        if (header.level, header.type) not in allowed:
-            raise NotSimulatedCallError(f"control message {header.type} of level {header.level}", errno.EINVAL)
-        data = data[max(aligned(header.len, LONG.size), CMsgHdr.SIZE) :]
+        control_header = CMsgHdr.unpack(data)
+        if not CMsgHdr.SIZE <= control_header.len <= len(data):
+            raise failure(errno.EINVAL)
+        message = ControlMessage(control_header.level, control_header.type, data[CMsgHdr.SIZE : control_header.len])
+        passes_descriptors = (message.level, message.kind) == (socket.SOL_SOCKET, socket.SCM_RIGHTS)
+        if not (passes_descriptors if is_real else control_messages.is_simulated(message)):
+            raise NotSimulatedCallError(f"control message {message.kind} of level {message.level}", errno.EINVAL)
+        messages.append(message)
+        data = data[aligned(control_header.len, LONG.size) :]
+    return messages
+
+
+def _pack_control_message(message: ControlMessage) -> bytes:
+    header = CMsgHdr(len=CMsgHdr.SIZE + len(message.data), level=message.level, type=message.kind)
+    return (bytes(header) + message.data).ljust(aligned(header.len, LONG.size), b"\0")
 
 
 def _wait_until_ready(
@@ -196,6 +195,7 @@ def receive(
     file = virtual.file
     is_peek = bool(flags & MSG_PEEK)
     sender_name = b""
+    control: tuple[ControlMessage, ...] = ()
     _refuse_flags(flags)
     if flags & MSG_ERRQUEUE:  # the error queue is always empty
         raise failure(errno.EAGAIN)
@@ -213,8 +213,10 @@ def receive(
                     break
                 data += file.read(size - len(data))
         elif isinstance(file, DatagramSocket):
-            data, source = file.receive(keep=is_peek)
-            sender_name = _pack_address(file.family, source)
+            datagram = file.receive(keep=is_peek)
+            data = datagram.data
+            sender_name = _pack_address(file.family, datagram.source)
+            control = control_messages.describe_datagram(datagram, file.options)
         elif isinstance(file, NetlinkSocket):
             data = file.receive(keep=is_peek)
             sender_name = _KERNEL_ADDRESS
@@ -226,32 +228,38 @@ def receive(
     count = store(data)
     if sender is not None:
         _store_with_length(thread, sender.name, sender.length, sender_name)
-        _update_message_header(thread, sender.message, file, is_truncated=count < len(data))
+        _update_message_header(thread, sender.message, control, is_truncated=count < len(data))
     return len(data) if flags & MSG_TRUNC else count
 
 
-def _update_message_header(thread: Thread, message: int, file: OpenFile, *, is_truncated: bool) -> None:
-    """Fill in the flags and control data that `recvmsg` returns.
-
-    The only supported control message is a datagram's destination address (RFC 3542).
-    """
+def _update_message_header(
+    thread: Thread, message: int, control: tuple[ControlMessage, ...], *, is_truncated: bool
+) -> None:
+    """Fill in the flags and control messages that `recvmsg` returns."""
     if not message:
         return
     header = MsgHdr.read(thread, message)
-    control = b""
-    if isinstance(file, DatagramSocket) and file.options.get("IPV6_RECVPKTINFO"):
-        destination = In6PktInfo(addr=tuple(socket.inet_pton(socket.AF_INET6, as_ipv6(file.stack.address))))
-        control_header = CMsgHdr(len=CMsgHdr.SIZE + destination.SIZE, level=socket.IPPROTO_IPV6, type=IPV6_PKTINFO)
-        if control_header.len <= header.controllen:
-            control = bytes(control_header) + bytes(destination)
-            thread.write(header.control, control)
-    header.controllen = len(control)
-    header.flags = MSG_TRUNC if is_truncated else 0
+    capacity = header.controllen if header.control else 0
+    fitting = control_messages.fit_into(control, capacity)
+    # The last message needs no room for its padding.
+    packed = b"".join(map(_pack_control_message, fitting))[:capacity]
+    if packed:
+        thread.write(header.control, packed)
+    header.controllen = len(packed)
+    header.flags = (MSG_TRUNC if is_truncated else 0) | (0 if fitting == control else MSG_CTRUNC)
     header.write(thread, message)
 
 
-def send(thread: Thread, descriptor: int, virtual: VirtualFile, data: bytes, flags: int, target: bytes) -> Waiting[int]:
-    """Write to a virtual file. `target` is a `struct sockaddr`, or empty."""
+def send(
+    thread: Thread,
+    descriptor: int,
+    virtual: VirtualFile,
+    data: bytes,
+    flags: int,
+    target: bytes,
+    control: Sequence[ControlMessage] = (),
+) -> Waiting[int]:
+    """Write to a virtual file. `target` is a `struct sockaddr`, or empty. As on Linux, TCP has no use for `control`."""
     file = virtual.file
     machine = thread.machine
     _refuse_flags(flags)
@@ -259,7 +267,7 @@ def send(thread: Thread, descriptor: int, virtual: VirtualFile, data: bytes, fla
         endpoint = _unpack_address(target) if target else file.remote
         if machine.name_server.answer(file, data, endpoint):
             return len(data)
-        return file.send_to(data, endpoint)
+        return file.send_to(data, endpoint, control)
     has_room = isinstance(file, StreamSocket) and file.connection is not None and file.connection.room
     if not has_room:
         yield from _wait_until_ready(thread, descriptor, virtual, WRITABLE, flags)

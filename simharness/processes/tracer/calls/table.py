@@ -311,7 +311,8 @@ CALLS: Final = {
     "sendfile": _HANDLER,
     "sendmmsg": _ONE_MESSAGE,
     "sendmsg": _partly(
-        "Like `sendto`. Control messages fail the run, except `SCM_RIGHTS`, and the priority, hop limit and source of a datagram."
+        "Like `sendto`. Control messages fail the run, except `SCM_RIGHTS`, "
+        "and a datagram's source, traffic class, hop limit and segment size."
     ),
     "sendto": _NO_URGENT_DATA,
     "set_mempolicy": _OLD_KERNEL,
