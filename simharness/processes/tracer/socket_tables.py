@@ -197,5 +197,7 @@ def _format_unix_name(thread: Thread, real: str | bytes) -> str:
     """Format a real path (str) or abstract name (bytes). Linux shows a zero byte as `@`."""
     files = thread.machine.files
     if isinstance(real, bytes):
-        return real.removeprefix(files.abstract_prefix).replace(b"\0", b"@").decode(errors="replace")
-    return files.guest_path(real)
+        name = real.removeprefix(files.abstract_prefix).replace(b"\0", b"@")
+    else:
+        name = os.fsencode(files.guest_path(real))
+    return name.decode(errors="replace")

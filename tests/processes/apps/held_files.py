@@ -15,7 +15,7 @@ from select import EPOLLET, EPOLLIN, EPOLLONESHOT, EPOLLOUT
 from signal import SIGIO, SIGUSR1
 from socket import AF_UNIX, SOL_SOCKET
 
-from kernel_probes import outcome
+from kernel_probes import outcome, connected, udp_port
 from system_probes import c, child
 
 COPIED = {}
@@ -269,6 +269,18 @@ def counters_and_timers():
         (os.eventfd_write(number, 2), os.eventfd_read(number), outcome(os.eventfd_read, number)) for number in counters
     ]
     yield ready(expired), os.read(expired, 8), ready(expired), os.read(periodic, 8), os.read(periodic, 8)
+
+
+@copied
+def socket_tables():
+    def read_tables():
+        return [open(f"/proc/net/{name}").read() for name in ("tcp", "udp", "unix")]
+
+    sockets = [udp_port(), *connected(), *socket.socketpair()]
+    read_tables()  # this numbers the inodes
+    sockets += connected()
+    yield
+    yield read_tables(), [os.fstat(sock.fileno()).st_ino for sock in sockets]
 
 
 @copied

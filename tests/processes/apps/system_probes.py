@@ -21,7 +21,7 @@ from signal import SIGALRM, SIGCHLD, SIGKILL, SIGTERM, SIGUSR1, SIGUSR2
 from socket import AF_UNIX, SOL_SOCKET
 
 import kernel_probes
-from kernel_probes import HERE, connected, in_thread, outcome
+from kernel_probes import HERE, connected, in_thread, outcome, udp_port, wait_for
 
 PROBES = {}
 LIBC = ctypes.CDLL(None, use_errno=True)
@@ -736,6 +736,67 @@ def one_thread_names_another():
     name = open(f"/proc/self/task/{thread.native_id}/comm").read()
     stop.set()
     return result, name
+
+
+def socket_rows(table):
+    with open(f"/proc/self/net/{table}", errors="replace") as file:
+        return [line.split() for line in file][1:]
+
+
+def listed(table, sock):
+    """Return the addresses, state and receive queue of a socket's row, and whether its port and user are right."""
+    inode = os.readlink(f"/proc/self/fd/{sock.fileno()}").strip("socket:[]")
+    return [
+        (
+            local[:-5],
+            int(local[-4:], 16) == sock.getsockname()[1],
+            remote[:-5],
+            state,
+            queues[9:],
+            int(uid) == os.getuid(),
+        )
+        for _, local, remote, state, queues, _, _, uid, _, row_inode, *_ in socket_rows(table)
+        if row_inode == inode
+    ]
+
+
+@probe
+def proc_lists_tcp_sockets():
+    def states_without_socket():
+        ends = f":{near_port:04X}", f":{server.getsockname()[1]:04X}"
+        rows = [row for row in socket_rows("tcp") if {row[1][-5:], row[2][-5:]} == set(ends)]
+        return [row[3] for row in rows if row[9] == "0"]
+
+    server, unbound = socket.create_server(HERE), socket.socket()
+    near = socket.create_connection(server.getsockname())
+    near_port = near.getsockname()[1]
+    wait_for(server, select.POLLIN)
+    steps = [listed("tcp", unbound), listed("tcp", server), states_without_socket()]
+    far = server.accept()[0]
+    near.send(b"abc"), wait_for(far, select.POLLIN)
+    steps += listed("tcp", far), far.recv(3), near.shutdown(socket.SHUT_WR), far.recv(1)
+    while listed("tcp", near)[0][3] == "04":  # FIN-WAIT-1 lasts until the acknowledgement arrives
+        time.sleep(MOMENT)
+    steps += listed("tcp", near), listed("tcp", far), far.close(), near.recv(1), near.close()
+    while states_without_socket() != ["06"]:  # TIME-WAIT
+        time.sleep(MOMENT)
+    return steps
+
+
+@probe
+def proc_lists_udp_sockets():
+    unbound, near, far = socket.socket(type=socket.SOCK_DGRAM), udp_port(), udp_port()
+    near.connect(far.getsockname())
+    return [listed("udp", sock) for sock in (unbound, near, far)]
+
+
+@probe
+def proc_lists_unix_sockets():
+    server, abstract, pair = socket.socket(AF_UNIX), socket.socket(AF_UNIX, socket.SOCK_DGRAM), socket.socketpair()
+    server.bind("name"), server.listen(), abstract.bind(f"\0probe-{KEY}")
+    rows = {row[6]: row[3:6] + row[7:] for row in socket_rows("unix")}
+    found = [rows.get(str(os.fstat(sock.fileno()).st_ino)) for sock in (server, abstract, pair[0], socket.socket())]
+    return repr(found).replace(str(KEY), "")
 
 
 def run_probe(function, writing):
