@@ -1,0 +1,16 @@
+"""Two iroh endpoints talk QUIC. iroh cannot bind a socket without `IP_PKTINFO`."""
+
+import pytest
+
+from tests.documents import ROOT
+from tests.processes.executable.support import needs, python, run
+
+pytestmark = [pytest.mark.slow, pytest.mark.nightly, needs(packages=("iroh",))]
+SCRIPT = str(ROOT / "tests/processes/apps/iroh_ping.py")
+
+
+def test_datagrams_are_echoed_and_no_option_is_refused() -> None:
+    ran, again = (run(dict.fromkeys("ab", python(SCRIPT)), seconds=20) for _ in range(2))
+    assert len(ran.of("a", "Echoed")) >= 15
+    assert (ran.failures(), ran.of("a", "ProgramErrorTolerated")) == ([], [])
+    assert again.digest == ran.digest
