@@ -13,7 +13,6 @@ Any other option is refused rather than silently ignored.
 import _socket as real
 import errno
 import struct
-import sys
 from collections.abc import Iterable
 from typing import Final
 
@@ -108,10 +107,10 @@ _READ_ONLY: Final = ("SO_TYPE", "SO_ERROR", "SO_ACCEPTCONN", "SO_DOMAIN", "SO_PR
 
 def option_numbers(names: Iterable[str]) -> dict[str, tuple[int, int]]:
     """Return the level and the number of each of these options or control messages that this platform defines."""
-    unnamed = _UNNAMED if sys.platform == "linux" else {}
     numbers = {}
-    for name in names:
-        number = getattr(real, name, unnamed.get(name))
+    # On macOS, a number of `_UNNAMED` may mean another option. That one comes later, so it wins in a reverse lookup.
+    for name in sorted(names, key=lambda name: hasattr(real, name)):
+        number = getattr(real, name, _UNNAMED.get(name))
         if number is not None:
             prefix = name.partition("_")[0] + "_"
             numbers[name] = int(_LEVEL_BY_PREFIX[prefix]), number
