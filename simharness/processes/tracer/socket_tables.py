@@ -84,7 +84,7 @@ def _open_sockets(thread: Thread) -> dict[str, _OpenSocket]:
     sockets: dict[str, _OpenSocket] = {}
     for process in machine.processes.alive:
         owner = process.threads[0]
-        for descriptor in sorted(map(int, os.listdir(f"/proc/{owner.tid}/fd"))):  # noqa: PTH208  # we need only names
+        for descriptor in map(int, sorted(os.listdir(f"/proc/{owner.tid}/fd"))):  # noqa: PTH208  # we need only names
             link = link_of(owner, descriptor)
             if link.startswith("socket:") and link not in sockets:
                 status = os.stat(f"fd/{descriptor}", dir_fd=process.directory)

@@ -195,7 +195,7 @@ def _real_process_path(thread: Thread, match: re.Match[str]) -> str:
         raise failure(errno.ENOENT) from None
     if _PASSED_THROUGH.match(name):
         return f"/proc/{target.tid}/{name}"
-    if name.startswith("net/"):
+    if name == "net" or name.startswith("net/"):
         return real_path(thread, f"/proc/{name}")
     real = Path(f"{thread.machine.disk.volatile}/proc/{pid}{match['task'] or ''}/{name}")
     if name == "task":
