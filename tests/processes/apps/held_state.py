@@ -4,6 +4,7 @@ They change that state while they look at it. So a second branch differs if the 
 """
 
 import ctypes
+import fcntl
 import mmap
 import os
 import select
@@ -31,6 +32,43 @@ def refused(words):
 
 
 # --- memory ----------------------------------------------------------------------------------------------------------
+
+
+def map_and_close(name, lock):
+    """Lock and map a file, and return the address. Python's `mmap` would keep a descriptor."""
+    file = os.open(name, os.O_RDWR | os.O_CREAT)
+    os.ftruncate(file, PAGE)
+    lock(file)
+    LIBC.mmap.restype = ctypes.c_void_p
+    address = LIBC.mmap(None, PAGE, mmap.PROT_READ | mmap.PROT_WRITE, mmap.MAP_SHARED, file, 0)
+    os.close(file)
+    return ctypes.c_void_p(address)
+
+
+@copied
+def locks_that_only_a_mapping_holds():
+    def record(kind, start, length):
+        return struct.pack("hhqqi4x", kind, 0, start, length, 0)
+
+    def lock_ranges(file):
+        fcntl.fcntl(file, fcntl.F_OFD_SETLK, record(fcntl.F_RDLCK, 50, 0))
+        fcntl.fcntl(file, fcntl.F_OFD_SETLK, record(fcntl.F_WRLCK, 3, 4))
+
+    def conflicts(name):
+        with open(name, "r+b") as file:
+            whole = [outcome(fcntl.flock, file, kind | fcntl.LOCK_NB) for kind in (fcntl.LOCK_SH, fcntl.LOCK_EX)]
+            return whole, [fcntl.fcntl(file, fcntl.F_OFD_GETLK, record(fcntl.F_WRLCK, start, 0)) for start in (0, 9)]
+
+    locks = {
+        "/tmp/as_in_a_jvm": lambda file: fcntl.flock(file, fcntl.LOCK_EX),
+        "shared_lock": lambda file: fcntl.flock(file, fcntl.LOCK_SH),
+        "ranges": lock_ranges,
+        "no_lock": lambda _: None,
+    }
+    addresses = {name: map_and_close(name, lock) for name, lock in locks.items()}
+    yield
+    for name, address in addresses.items():
+        yield conflicts(name), c("munmap", address, PAGE), conflicts(name)
 
 
 @copied
@@ -283,6 +321,13 @@ def a_private_mapping():
     memory = mmap.mmap(file := create("f", b"old"), 0, mmap.MAP_PRIVATE)
     yield
     yield os.pwrite(file, b"new", 0), memory[:]
+
+
+@refused("holds a lock on it")
+def a_lock_of_one_of_two_mappings():
+    map_and_close("f", lambda file: fcntl.flock(file, fcntl.LOCK_EX))
+    map_and_close("f", lambda _: None)
+    yield
 
 
 @refused("working directory")

@@ -16,13 +16,12 @@ import array
 import fcntl
 import itertools
 import os
-import re
 import resource
 import socket
 import stat
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from simharness.processes.tracer.abi.c_types import INT_MAX
 from simharness.processes.tracer.abi.fcntl import F_OFD_SETLK, F_SETFD, F_SETLK, F_UNLCK, Flock
@@ -49,6 +48,7 @@ from simharness.processes.tracer.snapshots.descriptions import (
 )
 from simharness.processes.tracer.snapshots.disks import SavedDisk
 from simharness.processes.tracer.snapshots.guest_calls import BUFFER, CannotCopyError, call_in
+from simharness.processes.tracer.snapshots.locks import Lock, acquire_locks, parse_locks
 from simharness.processes.tracer.snapshots.unix_sockets import SavedUnixSocket
 from simharness.processes.tracer.threads import Process
 
@@ -60,37 +60,12 @@ _CLASSES_BY_LINK: Final[dict[str, type[Description]]] = {
     "anon_inode:[eventpoll]": epolls.SavedEpoll,
     "anon_inode:[signalfd]": SignalFile,
 }
-_LOCK: Final = re.compile(r"lock:\s*\d+: (\w+) +\w+ +(\w+) \S+ \S+ (\d+) (\w+)")
 _MAX_DESCRIPTORS_PER_MESSAGE: Final = 253
 """The kernel's SCM_MAX_FD. See `unix(7)`."""
 _SPARE_DESCRIPTORS: Final = 1024
 """Numbers that must be free above a process's own, to pass it the files that it maps."""
 _PROCESS_FILES: Final = ("fd", "fdinfo", "maps", "cmdline", "environ", "comm")
 """Entries of `/proc/PID` that may have simulated metadata, which must follow them to the new pid."""
-
-
-class _Lock(NamedTuple):
-    """A lock, as `/proc/PID/fdinfo` shows it."""
-
-    kind: str
-    """POSIX belongs to a process. FLOCK and OFDLCK belong to a description."""
-    is_exclusive: bool
-    start: int
-    length: int
-    """0 means up to the end of the file."""
-
-    def request(self) -> bytes:
-        """Return the `struct flock` that acquires this lock."""
-        kind = fcntl.F_WRLCK if self.is_exclusive else fcntl.F_RDLCK
-        return bytes(Flock(type=kind, whence=os.SEEK_SET, start=self.start, len=self.length, pid=0))
-
-
-def _parse_locks(info: str) -> list[_Lock]:
-    locks = []
-    for kind, mode, start, last in _LOCK.findall(info):
-        length = 0 if last == "EOF" else int(last) - int(start) + 1
-        locks.append(_Lock(kind, is_exclusive=mode == "WRITE", start=int(start), length=length))
-    return locks
 
 
 class _DescriptorTable:
@@ -101,7 +76,7 @@ class _DescriptorTable:
         """Keyed by descriptor number, in ascending order."""
         self.inheritable: list[int] = []
         """The descriptors without the close-on-exec flag."""
-        self.locks: list[tuple[int, _Lock]] = []
+        self.locks: list[tuple[int, Lock]] = []
         """The process's POSIX locks, each with a descriptor of the locked file."""
         self.directory = process.link("cwd")
         self.process_files = _keys_in_proc(process)
@@ -224,7 +199,7 @@ class SavedFiles:
             _, _position, _, flags, *_ = info.split()
             if not int(flags, 8) & os.O_CLOEXEC:
                 table.inheritable.append(number)
-            table.locks += [(number, lock) for lock in _parse_locks(info) if lock.kind == "POSIX"]
+            table.locks += [(number, lock) for lock in parse_locks(info) if lock.kind == "POSIX"]
         return table
 
     def _find_description(self, descriptor: int, link: str) -> Description | None:
@@ -279,7 +254,7 @@ class SavedFiles:
                 file.release(store)
         for file in self.files:
             # Closing does not release these locks if the file is also mapped.
-            if _parse_locks(file.info):
+            if parse_locks(file.info):
                 fcntl.flock(file.descriptor, fcntl.LOCK_UN)
                 fcntl.fcntl(file.descriptor, F_OFD_SETLK, bytes(Flock(type=F_UNLCK, whence=0, start=0, len=0, pid=0)))
         for process in self._tables:
@@ -340,11 +315,7 @@ class SavedFiles:
 
     def _finish(self, file: Description) -> None:
         """Restore the state that would have blocked the earlier steps, or made them raise events."""
-        for lock in _parse_locks(file.info):
-            if lock.kind == "FLOCK":
-                fcntl.flock(file.descriptor, fcntl.LOCK_NB | (fcntl.LOCK_EX if lock.is_exclusive else fcntl.LOCK_SH))
-            elif lock.kind == "OFDLCK":
-                fcntl.fcntl(file.descriptor, F_OFD_SETLK, lock.request())
+        acquire_locks(file.descriptor, parse_locks(file.info))
         if isinstance(file, NamelessFile):
             file.seal()
         if isinstance(file, inotify.Inotify):
