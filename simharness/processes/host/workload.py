@@ -3,8 +3,14 @@
 Such a peer uses a lot of real time while virtual time barely advances. `ProcessHost` reports the
 system calls of each turn here, and aborts the run when they exceed the limit. Counting calls
 instead of real time makes the abort reproducible on any machine.
+
+Importing a large package takes tens of thousands of calls, mostly clock reads for Python's import
+locks. Each module that is loaded therefore pays for a fixed number of calls. Exempting all calls
+during an import would hide a loop at the top level of a module.
 """
 
+from collections import Counter
+from collections.abc import Iterable
 from typing import Final
 
 from simharness.support.units import NS_PER_S
@@ -18,6 +24,10 @@ The default limit thus allows 5,000 calls per second. An idle etcd member makes 
 """
 _CALLS_PER_NOTE: Final = 50_000
 """The interval between progress messages. It corresponds to a few seconds of real time."""
+_CALLS_PER_MODULE: Final = 100
+"""The calls that do not count when a module is loaded. The average module of PyTorch takes about 30."""
+_MAX_FREE_LOADS: Final = 32
+"""How often a module may be loaded for free. That suits a pool of workers, and still stops a restart loop."""
 
 
 class Workload:
@@ -28,23 +38,35 @@ class Workload:
         self._level = 0
         """The calls in the bucket, scaled by `_DRAIN_S * NS_PER_S` so that draining needs no rounding."""
         self._last_turn_ns = 0
+        self._loads_by_module: Counter[bytes] = Counter()
         self.calls = 0
-        """All calls so far."""
+        """All calls so far, including those of imports."""
         self.busy_since_ns = 0
         """When the bucket was last empty."""
 
-    def add_turn(self, calls: int, now_ns: int) -> bool:
-        """Count a turn and its calls. Return whether a progress message is due."""
+    def add_turn(self, calls: int, now_ns: int, opened_paths: Iterable[bytes] = ()) -> bool:
+        """Count a turn, given its calls and the real files that it opened. Return whether a progress message is due."""
+        import_calls = min(calls, self._count_free_loads(opened_paths) * _CALLS_PER_MODULE)
         calls += _CALLS_PER_TURN
         previous_total = self.calls
         self._level -= (now_ns - self._last_turn_ns) * self._limit
         if self._level <= 0:
             self._level = 0
             self.busy_since_ns = now_ns
-        self._level += calls * _DRAIN_S * NS_PER_S
+        self._level += (calls - import_calls) * _DRAIN_S * NS_PER_S
         self._last_turn_ns = now_ns
         self.calls = previous_total + calls
         return self.calls // _CALLS_PER_NOTE > previous_total // _CALLS_PER_NOTE
+
+    def _count_free_loads(self, opened_paths: Iterable[bytes]) -> int:
+        """Note the modules among these files, and return how many of their loads are free."""
+        free_loads = 0
+        for path in opened_paths:
+            if path.endswith(b".pyc"):  # Python tries to open this file even if it does not exist
+                self._loads_by_module[path] += 1
+                if self._loads_by_module[path] <= _MAX_FREE_LOADS:
+                    free_loads += 1
+        return free_loads
 
     @property
     def is_over_limit(self) -> bool:
