@@ -15,7 +15,7 @@ from simharness.processes.tracer import (
     abi,
     machine,  # noqa: F401  # `machine` registers the handlers
 )
-from simharness.processes.tracer.abi import aarch64, c_types, native, x86_64
+from simharness.processes.tracer.abi import aarch64, c_types, native, socket_names, x86_64
 from simharness.processes.tracer.abi.c_types import INT, Struct
 from simharness.processes.tracer.abi.socket import IoVec
 from simharness.processes.tracer.calls.handler import HANDLERS
@@ -89,6 +89,13 @@ class TestHeaders:
     def test_constants_and_structs(self, name: str) -> None:
         module = importlib.import_module(f"{abi.__name__}.{name}")
         assert mismatches(module.HEADERS, assertions(module)) == ""
+
+    def test_the_names_for_refused_socket_calls(self) -> None:
+        """Older headers lack some of the names."""
+        tables = [socket_names.FAMILY_NAMES, socket_names.IP_PROTOCOL_NAMES, socket_names.NETLINK_FAMILY_NAMES]
+        tables += socket_names.OPTION_NAMES_BY_LEVEL.values()
+        lines = [if_defined(name, number) for table in tables for number, name in table.items()]
+        assert mismatches(socket_names.HEADERS, lines) == ""
 
     def test_the_size_of_the_registers(self) -> None:
         count = aarch64.NUMBER if native.IS_ARM else len(x86_64.Registers())

@@ -72,6 +72,12 @@ from simharness.processes.tracer.abi.socket import (
     SockAddrUn,
     Ucred,
 )
+from simharness.processes.tracer.abi.socket_names import (
+    FAMILY_NAMES,
+    IP_PROTOCOL_NAMES,
+    NETLINK_FAMILY_NAMES,
+    OPTION_NAMES_BY_LEVEL,
+)
 from simharness.processes.tracer.abi.time import Timeval
 from simharness.processes.tracer.calls import signals
 from simharness.processes.tracer.calls.action import DONE, RESTART, RUN
@@ -373,17 +379,39 @@ def _socket(thread: Thread, family: Int, kind: Int, protocol: Int) -> HandlerRes
     if family == socket.AF_NETLINK and protocol == socket.NETLINK_ROUTE:
         pid = machine.processes.virtual_id(thread.process.pid)
         return machine.virtual_files.open(thread, NetlinkSocket(machine.interfaces, pid), kind)
+    if family == socket.AF_NETLINK:
+        name = NETLINK_FAMILY_NAMES.get(protocol, protocol)
+        raise _refusal(thread, f"the netlink family {name}", errno.EPROTONOSUPPORT)
     if family not in {socket.AF_INET, socket.AF_INET6}:
-        raise failure(errno.EPROTONOSUPPORT if family == socket.AF_NETLINK else errno.EAFNOSUPPORT)
+        raise _refusal(thread, f"the socket family {FAMILY_NAMES.get(family, family)}", errno.EAFNOSUPPORT)
     file: InternetSocket
     if kind & SOCK_TYPE_MASK == socket.SOCK_STREAM and protocol in {0, socket.IPPROTO_TCP}:
         file = StreamSocket(machine.stack)
     elif kind & SOCK_TYPE_MASK == socket.SOCK_DGRAM and protocol in {0, socket.IPPROTO_UDP}:
         file = DatagramSocket(machine.stack)
-    else:
-        raise failure(errno.EPERM if kind & SOCK_TYPE_MASK == socket.SOCK_RAW else errno.EPROTONOSUPPORT)
+    elif kind & SOCK_TYPE_MASK == socket.SOCK_RAW:
+        raise failure(errno.EPERM)
+    elif protocol in IP_PROTOCOL_NAMES:
+        raise _refusal(thread, f"the protocol {IP_PROTOCOL_NAMES[protocol]}", errno.EPROTONOSUPPORT)
+    else:  # such as Multipath TCP, which Go tries for each listener before it falls back to TCP
+        raise failure(errno.EPROTONOSUPPORT)
     file.family = family
     return machine.virtual_files.open(thread, file, kind)
+
+
+def _refusal(thread: Thread, what: str, code: int) -> OSError:
+    """Record that a feature is not simulated, and return the error of a kernel that lacks it.
+
+    Servers must tolerate such a kernel, so the run does not fail. But a server may give up or drop a
+    connection over the error, without saying why.
+    """
+    thread.machine.report_not_simulated(thread, what, is_refused=True)
+    return failure(code)
+
+
+def _option_refusal(thread: Thread, level: int, option: int) -> OSError:
+    name = OPTION_NAMES_BY_LEVEL.get(level, {}).get(option, f"{option} of level {level}")
+    return _refusal(thread, f"the socket option {name}", errno.ENOPROTOOPT)
 
 
 def _read_address(thread: Thread, address: int, length: int) -> bytes:
@@ -528,11 +556,8 @@ def _get_name(thread: Thread, descriptor: Int, address: int, length_at: int) -> 
 def _option_name(thread: Thread, level: int, option: int, value: int | bytes | None = None) -> str:
     try:
         return socket_options.name_of(level, option, value)
-    except socket_options.UnknownOptionError as error:
-        # Servers try many options and must tolerate a kernel that lacks some. Record the refusal
-        # anyway, because a server may drop a connection over it and merely log that.
-        thread.machine.report_not_simulated(thread, f"the socket option {error.option}", is_refused=True)
-        raise failure(errno.ENOPROTOOPT) from None
+    except socket_options.UnknownOptionError:
+        raise _option_refusal(thread, level, option) from None
 
 
 @handles("setsockopt")
@@ -540,7 +565,7 @@ def _setsockopt(thread: Thread, descriptor: Int, level: Int, option: Int, addres
     virtual = thread.machine.virtual_files.find(thread, descriptor)
     if virtual is None:
         if level == socket.SOL_SOCKET and option in _REAL_CONTROL_OPTIONS:
-            raise failure(errno.ENOPROTOOPT)
+            raise _option_refusal(thread, level, option)
         return RUN
     value = thread.read(address, min(length, _MAX_OPTION_BYTES)) if length > 0 else b""
     virtual.file.set_option(_option_name(thread, level, option, value), value, thread.machine.stack.groups)
@@ -554,7 +579,7 @@ def _getsockopt(
     virtual = thread.machine.virtual_files.find(thread, descriptor)
     if virtual is None:
         if level == socket.SOL_SOCKET and option in _REAL_VALUE_OPTIONS:
-            raise failure(errno.ENOPROTOOPT)
+            raise _option_refusal(thread, level, option)
         if not thread.run() and (level, option) == (socket.SOL_SOCKET, socket.SO_PEERCRED):
             pid = thread.machine.processes.virtual_id(Ucred.read(thread, address).pid)
             # After a snapshot the kernel reports the tracer, which reconnected the socket.
