@@ -18,6 +18,7 @@ from simharness.cli.stdio import guarded_stdout, print_error
 from simharness.simulator.plugins.plugin import Subcommand
 from simharness.simulator.plugins.registry import names, plugin_with
 from simharness.support.errors import EngineAbort, InputError, OperationalError, RefusedError
+from simharness.support.interrupts import notes_of
 from simharness.support.process_state import ended_by_signals
 from simharness.support.safe_repr import describe_exception, printable, responsible_frame
 from simharness.support.version import VERSION
@@ -192,8 +193,8 @@ def _run_command(argv: Sequence[str]) -> int:
     with ended_by_signals():
         try:
             code: int = args.run(args)
-        except KeyboardInterrupt:  # caught inside the block, where a second signal is still ignored
-            print_error("interrupted")
+        except KeyboardInterrupt as interrupt:  # caught inside the block, where a second signal is still ignored
+            print_error("\n".join(["interrupted", *notes_of(interrupt)]))
             return INTERRUPTED
         return code
 

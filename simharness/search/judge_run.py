@@ -41,6 +41,7 @@ from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.errors import EngineAbort
+from simharness.support.interrupts import notes_of
 from simharness.support.run_context.debugging import current_debugging, debugging
 from simharness.support.run_context.process_snapshots import HOW_TO_TURN_OFF, ProcessSnapshotUse, using_snapshots
 from simharness.support.run_context.recording import Recording, using_recording
@@ -255,6 +256,7 @@ def abort_failure(abort: EngineAbort, scenario: Scenario, *, test_id: str, limit
         kind=ENGINE_ABORT,
         headline=f"{abort} in {scenario.name}",
         label=abort_label(abort, scenario),
+        evidence=tuple(line for note in notes_of(abort) for line in note.splitlines()),
         property_name=scenario.name,
         scenario=scenario,
         limits=limits if abort.rule in BUDGET_RULES else DEFAULT_LIMITS,

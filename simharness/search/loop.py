@@ -28,6 +28,7 @@ from simharness.search.shrink.origin import Provenance
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import ArgumentError
+from simharness.support.interrupts import notes_of
 from simharness.support.run_context.process_snapshots import drop_snapshots
 from simharness.support.run_context.progress import at_checkpoints
 from simharness.support.run_context.source_watch import watching_sources
@@ -140,12 +141,14 @@ class Budget:
         try:
             with at_checkpoints(self._on_peer_turn):
                 yield
-        except _ExampleOverran:
+        except _ExampleOverran as overrun:
             busiest_peer, _ = self._turns_by_peer.most_common(1)[0]
             self._result.notes.append(
                 f"the last example was stopped without a verdict, {GRACE_SECONDS} s after the time was up. "
                 f"Its busiest peer was {busiest_peer}. Raise --sim-seconds to let it end"
             )
+            if not self._result.counts.examples:  # the start may hang
+                self._result.notes += [line for note in notes_of(overrun) for line in note.splitlines()]
 
     def _on_peer_turn(self, peer: str) -> None:
         self._turns_by_peer[peer] += 1

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from simharness.search.failures import Failure
 from simharness.search.findings.exact_differences import new_differences
-from simharness.search.program_report import failure_title, program_report
+from simharness.search.program_report import failure_title, program_report, start_report
 from simharness.search.shrink.signature import failure_label
 from simharness.simulator.bundle.event_encoding import encode_line
 from simharness.simulator.checks.claims import (
@@ -63,8 +63,10 @@ def failure_from_verdicts(
     if (trial := trial_of(scenario)) is not None:
         failure = replace(failure, differences=new_differences(trial, records))
 
-    if verdict.kind == RULES_HOLD:  # it needs no evidence, because the report shows the steps
-        return replace(failure, headline=f"{_step_message(verdict)} {when}")
+    if verdict.kind == RULES_HOLD:  # the report shows the steps, but a step may have waited for a server in vain
+        events = [(record.host_id, record.event) for record in records if isinstance(record, EventRecord)]
+        evidence = tuple(start_report(events, is_hang=True))
+        return replace(failure, headline=f"{_step_message(verdict)} {when}", evidence=evidence)
     if program_error is not None and (inconsistent := _as_inconsistency(failure, records)) is not None:
         return inconsistent
 

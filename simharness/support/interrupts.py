@@ -50,6 +50,16 @@ def is_interrupt(error: BaseException) -> bool:
     )
 
 
+def notes_of(error: BaseException) -> list[str]:
+    """Return the notes of an exception. Hosts add them to an interrupt or an abort, to say what they did last."""
+    return list(getattr(error, "__notes__", ()))
+
+
+def take_notes(error: BaseException) -> list[str]:
+    """Remove the notes from an exception, and return them."""
+    return list(vars(error).pop("__notes__", ()))
+
+
 def is_quit(error: BaseException) -> bool:
     """Tell whether an exception comes from `quit` in a debugger of this process, as after a `breakpoint()` in a host."""
     bdb = sys.modules.get("bdb")  # slow to import, and already loaded if a debugger has run
@@ -93,6 +103,8 @@ def handlers_interrupting() -> Iterator[None]:
                 if signal.getsignal(number) is guard:  # else the block or the handler has installed another
                     signal.signal(number, handlers[number])
     except _HandlerRaised as raised:
+        for note in notes_of(raised):
+            raised.error.add_note(note)
         raise raised.error.with_traceback(raised.__traceback__) from None
 
 

@@ -43,7 +43,7 @@ from simharness.simulator.scenario.scenario import trial_of
 from simharness.simulator.scenario_files.loader import Loaded, Source, load, loads
 from simharness.support import canonical_json
 from simharness.support.errors import EngineAbort, InputError, OperationalError, Problem, ScenarioError, UsageError
-from simharness.support.interrupts import is_quit
+from simharness.support.interrupts import is_quit, notes_of
 from simharness.support.run_context.debugging import DebuggerQuit, Debugging, LineStop, NoTerminal, debugging
 from simharness.support.run_context.progress import listening
 from simharness.support.run_context.recording import Recording, from_recording, using_recording
@@ -411,7 +411,7 @@ class _FileRun:
         formatting.print_env_file_notes(scenario, is_json=self._args.json)
 
     def _report_abort(self, abort: EngineAbort) -> None:
-        print_error(abort)
+        print_error("\n".join([str(abort), *notes_of(abort)]))
         partial_bundle = printable(str(self._bundle_path)) if self._args.keep_partial else None
         self.json_report |= {"bundle": partial_bundle, "error": formatting.plain_abort(abort)}
         if self._args.json:

@@ -23,7 +23,7 @@ from simharness.processes.disk.disk_calls import PROJECT_CHANGES, BeforeChange
 from simharness.processes.executable import command, python_command, set_up
 from simharness.processes.executable.recorded_run import RecordedRun, ReplayedRun, RunConnection
 from simharness.processes.executable.run_cache import ReplyDiffersError, begin_run
-from simharness.processes.executable.tracer_process import tracer
+from simharness.processes.executable.tracer_process import events_of_interrupted_turn, tracer
 from simharness.processes.host.log_events import check_log_events
 from simharness.processes.host.process_config import ProcessConfig, check_outage_errors
 from simharness.processes.host.process_host import (
@@ -217,6 +217,9 @@ class ExecutableHost(ProcessHost):
             return self._peer.run.ask(request, before_change, self._answer_debugger)
         except ReplyDiffersError as error:
             raise self._abort("snapshot-differs", str(error), now_ns) from None
+        except KeyboardInterrupt as interrupt:
+            self._activity.add(events_of_interrupted_turn(interrupt))
+            raise
 
     def _ask(self, request: Boot | Turn, before_change: BeforeChange | None, now_ns: int) -> TurnEnd:
         """Run the program until it waits. Abort the run if it never does."""
@@ -226,19 +229,20 @@ class ExecutableHost(ProcessHost):
             self._start_cost = StartCost((*reply.unshared, *request.template.unshared))
         elif reply.end and reply.end.opened:
             self._note_slow_start(reply.end.opened)
+        self._activity.add(reply.stuck_events)
         if reply.spins:
             detail = (
                 f"a thread spins forever: {reply.stuck}. No other thread has ended the loop within a virtual minute, "
                 "or none can. Find what the loop waits for"
             )
-            raise self._abort("program-does-not-wait", detail, now_ns)
+            raise self._abort_hang("program-does-not-wait", detail, now_ns)
         if reply.end is None:
             detail = (
                 f"a thread has not waited for {self._context.config['turn_seconds']} s of wall time: {reply.stuck}. It computes "
                 "without end, or waits for another thread in a loop that cannot be preempted, such as one with a counter. "
                 "Raise `turn_seconds` if the work is that long"
             )
-            raise self._abort("program-does-not-wait", detail, now_ns)
+            raise self._abort_hang("program-does-not-wait", detail, now_ns)
         return reply.end
 
     def _note_slow_start(self, opened_paths: list[bytes]) -> None:
@@ -263,6 +267,7 @@ class ExecutableHost(ProcessHost):
 
     def close(self) -> None:
         """Kill all processes."""
+        self._explain_interrupt()
         was_running = self._is_running
         self._is_running = False
         if was_running and self._peer.run.is_alive:

@@ -23,12 +23,13 @@ from msgspec.structs import replace
 
 from simharness.processes.executable.command import image_of
 from simharness.processes.executable.set_up_cache import SetupResult, cached_step, digest_of
-from simharness.processes.executable.tracer_process import TracerProcess, tracer
+from simharness.processes.executable.tracer_process import TracerProcess, events_of_interrupted_turn, tracer
 from simharness.processes.shared.process_protocol import TurnEnd, TurnStart
 from simharness.processes.tracer.shared import site_hook
 from simharness.processes.tracer.shared.input_recorder import with_own_changes
 from simharness.processes.tracer.shared.protocol import HOME, AskPaths, Boot, Image, Inputs, Stop, Turn
 from simharness.simulator.process_formats.program_events import DIRECTORY_ADVICE, PROGRAM_FAILED, program_output
+from simharness.simulator.process_formats.recent_activity import RecentActivity
 from simharness.simulator.scenario_files.env_files import slow_digest, variables_of
 from simharness.support import own_package
 from simharness.support.errors import OutsideError
@@ -166,7 +167,13 @@ def _run_command(name: str, boot: Boot, result: Path, progress: LongStep) -> tup
     process = tracer()
     owner = _DiskOwner()
     disk = process.new_disk(owner)
-    outcome = _run_to_end(process, replace(boot, disk=disk), progress)
+    activity = RecentActivity(name)
+    try:
+        outcome = _run_to_end(process, replace(boot, disk=disk), progress, activity)
+    except KeyboardInterrupt as interrupt:
+        activity.add(events_of_interrupted_turn(interrupt))
+        interrupt.add_note("\n".join(activity.describe()))
+        raise
 
     problem = outcome.problem
     inputs = None
@@ -177,7 +184,7 @@ def _run_command(name: str, boot: Boot, result: Path, progress: LongStep) -> tup
         if stopped and not problem:
             problem = stopped.error
     if problem or inputs is None:
-        message = f"{name} has failed: {_title(boot.command)}\n{problem}"
+        message = "\n".join([f"{name} has failed: {_title(boot.command)}", problem, *activity.describe(problem)])
         if outcome.has_program_failed and not boot.directory:
             message += f"\n({DIRECTORY_ADVICE})"
         raise OutsideError("\n".join(map(printable, message.splitlines())))
@@ -191,7 +198,7 @@ def _last_output_line(events: Sequence[Mapping[str, Any]]) -> str:
     return ""
 
 
-def _run_to_end(process: TracerProcess, boot: Boot, progress: LongStep) -> _Outcome:
+def _run_to_end(process: TracerProcess, boot: Boot, progress: LongStep, activity: RecentActivity) -> _Outcome:
     """Act as a minimal engine: wake the command at each of its timers until it ends or time runs out."""
     empty_turn = TurnEnd(packets=[], events=[], wake_ns=None)
     now_ns = boot.now_ns
@@ -202,6 +209,7 @@ def _run_to_end(process: TracerProcess, boot: Boot, progress: LongStep) -> _Outc
         reply = process.ask(Turn(boot.disk, TurnStart(now_ns, now_ns), asks_before_changes=False))
         end = reply.end or empty_turn
         events += end.events
+        activity.add(reply.events)
         progress.still_running(_last_output_line(end.events))
         if not end.ended:
             now_ns = _LIMIT_NS if end.wake_ns is None else end.wake_ns
@@ -211,6 +219,8 @@ def _run_to_end(process: TracerProcess, boot: Boot, progress: LongStep) -> _Outc
         problem = end.error or end.escaped
     elif failures:
         problem = failures[0] or ""
+    elif reply.stuck:
+        problem = f"it does not end, and is stuck in {reply.stuck}"
     elif not end.ended:
         problem = "it does not end"
     else:

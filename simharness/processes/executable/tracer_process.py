@@ -17,7 +17,7 @@ import socket
 import sys
 import weakref
 from array import array
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
 from itertools import count
 from typing import Any, Final, NamedTuple
@@ -36,6 +36,9 @@ from simharness.support.errors import OutsideError, UnavailableError
 _STARTUP_CODE: Final = "from simharness.processes.tracer.tracer import main; main({})"
 _CLEANUP_TIMEOUT_S: Final = 30
 """How long a snapshot or a branch may take to end."""
+_LAST_REPLY_TIMEOUT_MS: Final = 5_000
+"""How long to wait for the reply to an interrupted request. The tracer needs up to two seconds to end a turn."""
+_EVENTS_ATTRIBUTE: Final = "_simharness_events_of_turn"
 _decode = msgspec.msgpack.Decoder(Reply).decode
 
 
@@ -81,7 +84,21 @@ class TracerConnection(TracerClient):
         if not self.stop.alive:
             raise DisconnectedError
         self._channel.send(message)
-        return self._receive()
+        try:
+            return self._receive()
+        except KeyboardInterrupt as interrupt:
+            setattr(interrupt, _EVENTS_ATTRIBUTE, self._cut_turn_short())
+            raise
+
+    def _cut_turn_short(self) -> Sequence[dict[str, Any]]:
+        """Hang up, which makes the tracer end its turn, and return the events of that turn."""
+        with suppress(OSError, DisconnectedError, msgspec.DecodeError):  # the interrupt may have split a reply
+            self.connection.shutdown(socket.SHUT_WR)
+            poll = select.poll()
+            poll.register(self.connection, select.POLLIN)
+            if poll.poll(_LAST_REPLY_TIMEOUT_MS):
+                return _decode(self._channel.receive()).events
+        return ()
 
     def abandon(self) -> None:
         """End the tracer."""
@@ -96,6 +113,11 @@ class TracerConnection(TracerClient):
             self.stop()
             raise OutsideError(reply.outside)
         return reply
+
+
+def events_of_interrupted_turn(interrupt: KeyboardInterrupt) -> Sequence[dict[str, Any]]:
+    """Return the events of the turn that Ctrl-C has cut short. A long turn may hold all of a server's output."""
+    return getattr(interrupt, _EVENTS_ATTRIBUTE, ())
 
 
 def require_platform() -> None:

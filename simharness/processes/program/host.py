@@ -137,6 +137,7 @@ class ProgramHost(ProcessHost):
 
     def close(self) -> None:
         """Kill the process, after checking that no background thread of a C library has escaped."""
+        self._explain_interrupt()
         process = self._process
         self._process = None
         self._is_running = False

@@ -10,6 +10,7 @@ import os
 import select
 import signal
 from contextlib import suppress
+from typing import Any
 
 from simharness.processes.shared.process_protocol import Channel
 from simharness.processes.shared.stack_dump import location_in
@@ -35,6 +36,8 @@ class TurnWatchdog:
         self._ticks = 0
         self.stuck_location = ""
         """Where a thread got stuck during the current request. Empty if none did."""
+        self.stuck_events: list[dict[str, Any]] = []
+        """The events of that turn until the thread got stuck."""
         self.is_stuck_in_spin = False
         """Whether that thread was proved to be in an endless loop, instead of running out of time."""
 
@@ -52,8 +55,13 @@ class TurnWatchdog:
         self._running_machine = None
         if not self.stuck_location and (thread := machine.scheduler.running) and thread.spin:
             self.stuck_location = _describe_stuck_thread(thread, thread.spin.address)
+            self._take_events(machine)
             self.is_stuck_in_spin = True
         self.stuck_location += location_in(machine.python.stack_reader.stack_dump)
+
+    def _take_events(self, machine: ExecutableMachine) -> None:
+        machine.log.finish_lines()
+        self.stuck_events = machine.log.take()
 
     def tick(self, engine: Channel) -> None:
         """Check the running thread. Call this `LOOKS_PER_SECOND` times per real second."""
@@ -83,6 +91,7 @@ class TurnWatchdog:
             # Looking up a symbol may take more than a second, so guard against re-entry.
             self._running_machine = None
             self.stuck_location = _describe_stuck_thread(thread, self._spin_watch.address) if thread else "the tracer"
+            self._take_events(machine)
             self._running_machine = machine
         if thread and thread.process.is_warm and not machine.python.stack_reader.is_stack_asked:
             machine.python.stack_reader.ask_for_stack(thread)

@@ -134,6 +134,8 @@ PROGRAM_FAILED: Final = "ProgramFailed"
 """The program had an unhandled error, deadlocked, or exited with an error status."""
 PROGRAM_ERROR_TOLERATED: Final = "ProgramErrorTolerated"
 """An error that does not fail the test. `excuse` says why; if absent, the `tolerate` setting names the error."""
+PROGRAM_REFUSAL_REPEATED: Final = "ProgramRefusalRepeated"
+"""An executable has tried to use something that is not simulated for the 10th, 100th, ... time."""
 PROGRAM_WORKER: Final = "ProgramWorker"
 """An error ended a long-lived thread or task. The event holds the error's `signature` and a `WorkerState`."""
 PROGRAM_WAITING: Final = "ProgramWaiting"
@@ -223,6 +225,8 @@ def program_output(event: Mapping[str, Any]) -> str | None:  # noqa: C901, PLR09
             return text.rstrip() or str(error)
         case {"kind": "ProgramErrorTolerated", "signature": signature, "error": error}:
             return f"({event.get('excuse', Excuse.TOLERATED)}: {signature}) {error}"
+        case {"kind": "ProgramRefusalRepeated", "signature": signature, "times": times}:
+            return f"({signature} has been refused {times} times)"
         case {"kind": "ProgramWorker", "signature": signature, "state": state}:
             return f"(long-lived thread or task {state}: {signature})"
         case {"kind": "ProgramWaiting", "places": list(places)}:

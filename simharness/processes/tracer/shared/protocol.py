@@ -8,7 +8,8 @@ host, as opposed to the path that a guest sees. `setup` is the command that prep
 before the run; its result is cached.
 """
 
-from typing import Final, Literal
+from collections.abc import Sequence
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -234,6 +235,8 @@ class Reply(_Message, frozen=True):
     """The thread that has not waited for `turn_seconds`, or that spins without end."""
     spins: bool = False
     """Whether the `stuck` thread was proved to be in an endless loop."""
+    stuck_events: tuple[dict[str, Any], ...] = ()
+    """The events of the turn in which that thread got stuck. They only explain the abort, and are not recorded."""
     real_paths: tuple[str, ...] = ()
     """The files of the real machine that the guests of a machine have looked at."""
     inputs: Inputs | None = None
@@ -250,3 +253,8 @@ class Reply(_Message, frozen=True):
     """The message of an `OutsideError`. The state of the tracer is then unknown."""
     unshared: tuple[UnsharedImport, ...] = ()
     """For a `Boot`: the imports that its template has given up."""
+
+    @property
+    def events(self) -> Sequence[dict[str, Any]]:
+        """The events of a turn, whether it has ended or got stuck."""
+        return self.stuck_events if self.end is None else self.end.events
