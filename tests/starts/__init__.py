@@ -1,0 +1,1 @@
+"""Third-party software that must start unchanged."""
