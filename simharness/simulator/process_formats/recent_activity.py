@@ -2,8 +2,9 @@
 
 A *refusal* is a system call that fails because it uses something that is not simulated. Servers
 probe for many features and do without most of them, so nothing shows for certain which refusal
-matters. The guess is the refusal that was recorded last. That fits a server that gives up at once,
-and also a server that retries forever, because repeated refusals are recorded again.
+matters. The guess is the feature whose first refusal came last, because the server got past the
+earlier ones. A server that hangs may instead be retrying an earlier one, so repeated refusals are
+named too. They are not the guess, since servers also repeat harmless calls, such as reading TCP_INFO.
 """
 
 from collections import deque
@@ -24,7 +25,7 @@ class RecentActivity:
         self._peer = peer
         self._output: deque[str] = deque(maxlen=_MAX_LINES)
         self._refusals: dict[str, int] = {}
-        """How often each feature was refused, at least. The latest refusal comes last."""
+        """How often each feature was refused, at least, in the order of the first refusals."""
 
     def add(self, events: Iterable[Mapping[str, Any]]) -> None:
         """Take note of the peer's next events."""
@@ -34,13 +35,9 @@ class RecentActivity:
                     lines = (program_output(event) or "").splitlines()
                     self._output.extend(line for line in lines if line.strip())
                 case {"is_not_simulated": True, "signature": str(feature)}:
-                    self._add_refusal(feature, times=1)
+                    self._refusals.setdefault(feature, 1)
                 case {"kind": "ProgramRefusalRepeated", "signature": str(feature), "times": int(times)}:
-                    self._add_refusal(feature, times)
-
-    def _add_refusal(self, feature: str, times: int) -> None:
-        self._refusals.pop(feature, None)  # an assignment alone would keep its old position
-        self._refusals[feature] = times
+                    self._refusals[feature] = times
 
     def describe(self, shown_error: str = "") -> list[str]:
         """Return the lines for a report. They omit the output if `shown_error` already quotes it."""
@@ -64,4 +61,7 @@ class RecentActivity:
             reason = f"the last of {len(self._refusals)} refusals"
         else:
             reason = "its only refusal"
-        return [f"a guess: {self._peer} needs {printable(feature)}, which is not simulated ({reason})"]
+        lines = [f"a guess: {self._peer} needs {feature}, which is not simulated ({reason})"]
+        if repeated := [other for other in others if self._refusals[other] > 1]:
+            lines.append(f"  also refused repeatedly: {', '.join(repeated)}")
+        return [printable(line) for line in lines]

@@ -1,4 +1,4 @@
-"""A server whose start needs a netlink family that is not simulated. Two harmless refusals surround the first attempt.
+"""A server whose start needs a netlink family that is not simulated. It does without a socket option.
 
 Its first argument says what it does about the error. A second argument names a real file, which it
 creates once it hangs.
@@ -7,10 +7,9 @@ creates once it hangs.
 import os
 import sys
 import time
-from _socket import AF_NETLINK, IPPROTO_TCP, SOCK_RAW, SOL_SOCKET, socket
+from _socket import AF_NETLINK, SOCK_RAW, SOL_SOCKET, socket
 
 SO_MARK = 36
-TCP_REPAIR = 19
 NETLINK_XFRM = 6
 
 
@@ -22,6 +21,10 @@ def succeeds(function, *arguments):
     return True
 
 
+def tune():
+    succeeds(socket().setsockopt, SOL_SOCKET, SO_MARK, 1)
+
+
 def connect():
     return succeeds(socket, AF_NETLINK, SOCK_RAW, NETLINK_XFRM)
 
@@ -31,7 +34,7 @@ def announce_hang():
         open(path, "w").close()
 
 
-succeeds(socket().setsockopt, SOL_SOCKET, SO_MARK, 1)
+tune()
 for step in range(20):
     print(f"loading part {step}", flush=True)
 connect()
@@ -44,9 +47,9 @@ match sys.argv[1]:
         while count >= 0:
             count += 1
     case "retries":
-        succeeds(socket().setsockopt, IPPROTO_TCP, TCP_REPAIR, 1)
         for _ in range(30):
             connect()
+            tune()
         time.sleep(0.1)
         announce_hang()
         while not connect():

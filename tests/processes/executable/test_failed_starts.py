@@ -61,6 +61,8 @@ def command(*arguments: str) -> str:
 def assert_explained(text: str, reason: str, peer: str = "db") -> None:
     assert (text.count(LAST_LINE), text.count("loading part 0")) == (1, 0), text
     assert f"a guess: {peer} {CAUSE} ({reason}" in text, text
+    is_retried = reason.startswith("refused at least")
+    assert ("also refused repeatedly: the socket option SO_MARK" in text) == is_retried, text
 
 
 @pytest.mark.parametrize(
