@@ -57,7 +57,9 @@ def notes_of(error: BaseException) -> list[str]:
 
 def take_notes(error: BaseException) -> list[str]:
     """Remove the notes from an exception, and return them."""
-    return list(vars(error).pop("__notes__", ()))
+    notes = notes_of(error)
+    error.__notes__ = []
+    return notes
 
 
 def is_quit(error: BaseException) -> bool:

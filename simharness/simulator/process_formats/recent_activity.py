@@ -48,7 +48,8 @@ class RecentActivity:
             return [] if shown_error else [f"{self._peer} has printed nothing"]
         if f"  {self._output[-1]}\n" in f"{shown_error}\n":
             return []
-        return [f"last output of {self._peer}:", *[f"  {printable(line[:_MAX_LINE_CHARS])}" for line in self._output]]
+        quoted = [f"  {printable(line.expandtabs()[:_MAX_LINE_CHARS])}" for line in self._output]
+        return [f"last output of {self._peer}:", *quoted]
 
     def _guess_lines(self) -> list[str]:
         if not self._refusals:
