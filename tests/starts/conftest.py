@@ -1,0 +1,3 @@
+"""These tests skip without the software that they need, like the other tests of executables."""
+
+from tests.processes.executable.conftest import pytest_runtest_setup  # noqa: F401  # a hook
