@@ -1,4 +1,4 @@
-"""Keep pytest from rewriting the assertions of this package.
+"""Keep pytest from rewriting the assertions of this package, and of Hypothesis when we use it.
 
 pytest rewrites every module of a distribution that has a plugin, and so ignores the bytecode that pip
 has compiled. Where it cannot cache the result, as with PYTHONDONTWRITEBYTECODE or a read-only
@@ -16,17 +16,17 @@ import pytest
 class _PlainFinder:
     """An import hook in front of pytest's, which finds our modules as Python itself would.
 
-    Hypothesis has a plugin too. Its modules are exempt once one of ours has been imported, so that
-    nothing changes in a project that does not use simharness. Top-level packages are left to pytest,
-    because a nested session would warn about them.
+    pytest would also rewrite Hypothesis, which has a plugin too. We prevent that only after one of our
+    modules has been imported, so other projects are unaffected. The two top-level modules are left to
+    pytest, or a nested session would warn "Module already imported so cannot be rewritten".
     """
 
     def __init__(self) -> None:
         self._is_simharness_used = False
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
-        """Return how to import an exempt module, or None to ask the next hook."""
-        # The library of a wheel holds test modules.
+        """Return how to import a module without rewriting, or None to ask the next hook."""
+        # A wheel ships `properties/` as `simharness._library`. Those modules are tests, so pytest must rewrite them.
         is_ours = name.startswith("simharness.") and not name.startswith("simharness._library.")
         self._is_simharness_used |= is_ours
         if is_ours or (self._is_simharness_used and name.startswith("hypothesis.")):

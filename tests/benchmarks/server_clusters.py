@@ -35,7 +35,8 @@ _MEASURED_S: Final = 20
 _GUESTS: Final = Path(__file__).with_name("guests")
 _CLIENTS: Final = ("x", "y")
 _NATIVE_CLIENT: Final = """
-import json, pkgutil, socket, sys
+import json, logging, pkgutil, socket, sys
+logging.basicConfig(level=logging.INFO, stream=sys.stdout)
 addresses, resolve = json.loads(sys.argv.pop()), socket.getaddrinfo
 socket.getaddrinfo = lambda host, *rest: resolve(addresses.get(host, host), *rest)
 pkgutil.resolve_name(sys.argv.pop())()
@@ -89,6 +90,8 @@ CLUSTERS: Final = {
     "serf": Cluster(tuple("abcde"), _serf),
     "zookeeper": Cluster(("zk1", "zk2", "zk3"), _zookeeper, "zookeeper_client:main"),
 }
+"""The names of members matter: Serf joins through `a` and `b`, a ZooKeeper's id is the last character of its name,
+and the clients look for the prefixes `etcd` and `zk`."""
 
 
 class Cost(NamedTuple):
@@ -108,8 +111,16 @@ def _measure(run_until: Callable[[int], None]) -> Cost:
     return Cost(started_s - before_s, 1000 * (processor_seconds() - started_s) / _MEASURED_S)
 
 
+def _check_requests(cluster: Cluster, successes: int) -> None:
+    """Fail if the clients were hardly served, as by a cluster without a quorum."""
+    assert successes >= _MEASURED_S * len(cluster.clients), f"only {successes} requests succeeded"
+
+
 def _simulate(cluster: Cluster) -> None:
-    """Run as a worker of `_run_workers`. Print an empty line and wait for input before each step, and print a result."""
+    """Run as a worker of `_run_workers`.
+
+    Before each step, print an empty line and wait for a line of input. Finally print the result as JSON.
+    """
     all_addresses = HostNames((*cluster.members, *cluster.clients)).address_of
     addresses = {name: all_addresses[name] for name in cluster.members}
     peers = {name: shell(cluster.script(name, addresses)) for name in cluster.members}
@@ -125,8 +136,7 @@ def _simulate(cluster: Cluster) -> None:
     records = [record for record in sink.records if isinstance(record, EventRecord)]
     ends = [record.event for record in records if record.event["kind"] in ("ProgramFailed", "ProgramEnded")]
     assert not ends, ends
-    requests = sum(record.event.get("type") == "ok" for record in records)
-    assert requests >= _MEASURED_S * len(cluster.clients), f"only {requests} requests succeeded"
+    _check_requests(cluster, sum(record.event.get("type") == "ok" for record in records))
     events = [(record.virtual_time_ns, record.host_id, record.event) for record in records]
     sys.stdout.write(json.dumps({"cost": cost, "digest": hashlib.sha256(repr(events).encode()).hexdigest()[:8]}) + "\n")
 
@@ -138,7 +148,7 @@ def _run_workers(name: str, checkouts: Sequence[Path], *, take_turns: bool) -> l
         for checkout in checkouts:
             worker = subprocess.Popen(
                 [sys.executable, "-u", "-P", __file__, "--worker", name],
-                # In the root of its own checkout, version 0.4 would take the tracer from the installed copy.
+                # Do not run in the checkout's root: there, version 0.4 loads the tracer from the installed package.
                 cwd=_GUESTS,
                 env=os.environ | {"PYTHONPATH": str(checkout)},
                 stdin=subprocess.PIPE,
@@ -162,7 +172,7 @@ def _run_workers(name: str, checkouts: Sequence[Path], *, take_turns: bool) -> l
 
 
 def _run_natively(cluster: Cluster) -> Cost:
-    """Run a cluster on loopback addresses. Go and Java get one CPU, as in the simulator."""
+    """Run a cluster on loopback addresses. Go and Java are configured for one CPU, as in the simulator."""
     addresses = {name: f"127.0.83.{number}" for number, name in enumerate(cluster.members, 1)}
     commands = [["sh", "-c", cluster.script(name, addresses)] for name in cluster.members]
     client = [sys.executable, "-c", _NATIVE_CLIENT, cluster.client_entry, json.dumps(addresses)]
@@ -170,17 +180,22 @@ def _run_natively(cluster: Cluster) -> Cost:
     variables = {"PEERS": ",".join(addresses), "PYTHONPATH": f"{ROOT}{os.pathsep}{_GUESTS}"}
     variables |= {"GOMAXPROCS": "1", "JAVA_TOOL_OPTIONS": "-XX:ActiveProcessorCount=1"}
     with ExitStack() as stack:
+        output = stack.enter_context(tempfile.TemporaryFile("a+", errors="replace"))
         processes = []
         for command in commands:
             directory = stack.enter_context(tempfile.TemporaryDirectory())
-            quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-            process = stack.enter_context(subprocess.Popen(command, cwd=directory, env=os.environ | variables, **quiet))
+            streams = {"stdout": output, "stderr": subprocess.DEVNULL}
+            process = stack.enter_context(
+                subprocess.Popen(command, cwd=directory, env=os.environ | variables, **streams)
+            )
             stack.callback(process.kill)
             processes.append(process)
-        # Unlike virtual time, real time passes while servers load, so give them longer to start.
-        began = time.monotonic() + _START_S
-        cost = _measure(lambda second: time.sleep(max(began + second - time.monotonic(), 0)))
+        # Unlike virtual time, real time passes while servers load, so the start gets twice as many seconds.
+        origin_s = time.monotonic() + _START_S
+        cost = _measure(lambda second: time.sleep(max(origin_s + second - time.monotonic(), 0)))
         assert all(process.poll() is None for process in processes), "a native process has ended"
+        output.seek(0)
+        _check_requests(cluster, output.read().count("'type': 'ok'"))
     return cost
 
 

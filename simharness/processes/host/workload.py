@@ -20,7 +20,7 @@ _CALLS_PER_TURN: Final = 10
 _DRAIN_S: Final = 50
 """A full bucket drains in this many virtual seconds, so light background work never accumulates.
 
-The default limit thus allows 5,000 calls per second. An idle etcd member makes about 2,000.
+The default limit thus allows 5,000 calls per second. An idle etcd member makes fewer than 2,000.
 """
 _CALLS_PER_NOTE: Final = 50_000
 """The interval between progress messages. It corresponds to a few seconds of real time."""

@@ -56,6 +56,7 @@ _OVERRIDES: Final = {
     "UDP_SEGMENT": _Override(("UDP_SEGMENT",), (_SHORT,), range(1 << 16)),
 }
 _KEEP_OPTION: Final = -1
+"""This value in a message means: use the socket's option."""
 _NUMBERS: Final = option_numbers((*_OVERRIDES, "IP_PKTINFO", "IPV6_PKTINFO"))
 _NAMES: Final = {numbers: name for name, numbers in _NUMBERS.items()}
 
@@ -68,7 +69,8 @@ def is_simulated(message: ControlMessage) -> bool:
 def read_control(messages: Iterable[ControlMessage], family: int, target: str) -> tuple[Source, OptionValues]:
     """Return the source and the options that these messages ask for, for a datagram to `target`.
 
-    As on Linux, a message for the other IP version has no effect.
+    Each message must have passed `is_simulated`, and an IPv4 `target` has no `::ffff:` prefix. As on Linux,
+    messages for the other IP version are ignored, except that IPV6_PKTINFO also applies to an IPv4 target.
 
     Raises:
         OSError: EINVAL for a malformed message.
@@ -114,8 +116,8 @@ def _read_override(override: _Override, data: bytes) -> OptionValues:
     raise failure(errno.EINVAL)
 
 
-def describe_datagram(datagram: ReceivedDatagram, options: OptionValues) -> tuple[ControlMessage, ...]:
-    """Return the messages that a socket with these options gets with a datagram, in the order of Linux."""
+def received_messages(datagram: ReceivedDatagram, options: OptionValues) -> tuple[ControlMessage, ...]:
+    """Return the messages that a socket with these options gets with a datagram, in the order that Linux uses."""
     interface = interface_index(datagram.local_address)
     contents = {}
     if options.get("IPV6_RECVPKTINFO"):

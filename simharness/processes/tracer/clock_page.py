@@ -1,13 +1,13 @@
-"""Let a guest read the clock without a ptrace stop. Most system calls of a server would be such reads.
+"""Let a guest read the clock without a ptrace stop. Clock reads would otherwise be most of a server's system calls.
 
 Each process has a private *clock page*, which the functions of our vDSO (`vdso.py`) read. Before
 the scheduler resumes a thread, it *grants* a number of reads there. Each read returns a later time
 than the one before, exactly as a system call would. Once the reads are used up, the vDSO makes the
-system call. The scheduler grants only reads that would not end the thread's slice, so a run is the
-same with and without the page.
+system call. The scheduler grants only reads that would not end the thread's time slice
+(see `scheduler.py`), so a run is the same with and without the page.
 
-A guest can overwrite its page. So the tracer rewrites the whole page before each resume, and takes
-from it only the number of unused reads, which it limits to the grant.
+A guest can overwrite its page. So the tracer rewrites every field before each resume. It reads
+back only the number of unused reads, and never charges more reads than it has granted.
 
 On arm64 the vDSO is hidden, and every read stops.
 """
@@ -26,11 +26,14 @@ ADDRESS: Final = SCRATCH_ADDRESS - PAGESIZE
 """The page is mapped together with the scratch memory, which follows it."""
 _IMAGE: Final = vdso.build_image()
 _LAYOUT: Final = struct.Struct("2q2Q")
-"""The reads left, the time per read, and the steady and the wall time after the last read. `vdso.s` has the same offsets."""
+"""The reads left, the time per read, and the monotonic and wall times once all granted reads are used.
+
+`vdso.s` has the same offsets.
+"""
 _READS_LEFT_BYTES: Final = 8
 _NO_READS: Final = bytes(_LAYOUT.size)
 _MAX_WALL_NS: Final = 2**63
-"""A clock fault can set any time, but the vDSO computes with 64-bit unsigned integers."""
+"""A clock fault can set any time, but the page holds 64-bit unsigned integers. This limit leaves room for a grant."""
 
 
 def replace_vdso(thread: Thread, address: int) -> bool:
@@ -54,6 +57,7 @@ def connect_vdso(thread: Thread) -> None:
 def grant_reads(thread: Thread, reads: int, read_ns: int) -> int:
     """Allow a thread that is about to run this many reads, each of which takes `read_ns`.
 
+    Call this before each resume, even with `reads` of 0 or less, because the page still holds the previous grant.
     Return how many were granted. Unless that is 0, call `count_reads` at the thread's next stop.
     """
     if not thread.process.vdso_address:

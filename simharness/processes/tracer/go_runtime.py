@@ -1,16 +1,19 @@
-"""Skip the wake-ups of Go's runtime that find nothing to do. They are half of the work of an idle server.
+"""Skip the wake-ups of Go's runtime that find nothing to do. Such wake-ups are half the work of an idle server.
 
-Both savings only make a wait last longer than requested, which Linux allows too.
+A thread of a Go program needs a *P*, a context of Go's scheduler, to run goroutines. A simulated
+machine has one CPU, so there is normally a single P. Two optimisations follow, and both only make a
+wait last longer than requested, which Linux may do too.
 
-- The *monitor* thread (`sysmon`) starts to poll every 20 µs whenever its process wakes up. It matters
-  only while another thread keeps Go's processor from the other goroutines: by blocking in a system
-  call or in C code, by stalling or spinning, or by running for long. So `delay_monitor` holds it
-  until one of these happens.
+- The *monitor* thread (`sysmon`) takes the P from a thread that holds it for too long: in a blocking
+  system call, in C code, in a stall or a spin, or just by running. To notice that, the monitor polls
+  every 20 µs whenever its process wakes up. `delay_monitor` lets it sleep until one of these cases
+  occurs, or for at most a second.
 - The *network poller* rounds the time until the next timer down to milliseconds. It therefore wakes
   too early, and waits for one more millisecond. `poll_timeout_ms` joins the two waits.
 
-The runtime's own waits are recognised by their calls. A wait that is not recognised counts as
-blocking, so if a future Go waits differently, it only loses the savings.
+`detect_monitor` recognises a Go program, and only then can `detect_poller` find its `epoll` set. Any
+wait that is not recognised counts as holding the P. So if a future Go waits differently, the
+simulation is slower, but still correct.
 """
 
 from functools import partial
@@ -36,19 +39,19 @@ _POLLER_FRAME_BYTES: Final = 4_096
 """The network poller receives its events in a local array, within this distance of the stack pointer."""
 
 
-def is_monitor(thread: Thread, duration_ns: int) -> bool:
-    """Tell whether a thread that calls `nanosleep` is the monitor, which is the first to sleep for 20 µs."""
+def detect_monitor(thread: Thread, duration_ns: int) -> None:
+    """Note a thread that calls `nanosleep` as the monitor, if it is the first of a Go program to sleep for 20 µs."""
     process = thread.process
     if duration_ns == _FIRST_SLEEP_NS and not process.is_checked_for_go:
         process.is_checked_for_go = True
         if has_section(Path(f"/proc/{thread.tid}/exe"), _GO_SECTION):  # this opens even a deleted file
             process.go_monitor = thread
-    return thread is process.go_monitor
 
 
 def delay_monitor(monitor: Thread) -> Waiting[None]:
     """Before the monitor's sleep, wait until the monitor may have work."""
     is_needed = partial(_is_monitor_needed, monitor, monitor.process.busy_ns + _GO_SLICE_NS)
+    # A restarted sleep has been delayed already, and keeps its deadline.
     if monitor.restarted is None and not is_needed() and not monitor.has_signal():
         # A signal ends this wait too, and then interrupts the sleep itself.
         yield Wait(monitor.machine.scheduler.now_ns + _MAX_DELAY_NS, is_needed)
@@ -60,7 +63,7 @@ def _is_monitor_needed(monitor: Thread, busy_limit_ns: int) -> bool:
         if thread.wait is None or thread is monitor:
             continue
         if thread.call is None:
-            # A preempted thread's wait ends at once. A stall or a spin lasts.
+            # The wait of a preempted thread has already expired. A later deadline means a stall or a spin.
             if (thread.wait.deadline_ns or 0) > now_ns:
                 return True
         elif not (_is_parked(thread, monitor) or _is_poller(thread)):
@@ -69,7 +72,11 @@ def _is_monitor_needed(monitor: Thread, busy_limit_ns: int) -> bool:
 
 
 def _is_parked(thread: Thread, monitor: Thread) -> bool:
-    """Tell whether a thread waits in the runtime's own `futex` function. C code can pass the same arguments."""
+    """Tell whether a thread waits in the runtime's own `futex` function, where it holds no P.
+
+    The monitor is stopped in the runtime's `nanosleep`, so a `futex` call near that address is the
+    runtime's too. The arguments cannot tell, because C code can pass the same ones.
+    """
     distance = abs(thread.registers[INSTRUCTION] - monitor.registers[INSTRUCTION])
     return thread.call_name == "futex" and distance < _RUNTIME_CALLS_BYTES
 
@@ -78,18 +85,20 @@ def _is_poller(thread: Thread) -> bool:
     return thread.call_name == "epoll_pwait" and as_int(thread.registers[ARGUMENTS[0]]) == thread.process.go_poller_fd
 
 
-def poll_timeout_ms(thread: Thread, descriptor: int, events_at: int, count: int, timeout_ms: int) -> int:
-    """Return the timeout to use for an `epoll_wait` of any thread, given the call's arguments.
+def detect_poller(thread: Thread, descriptor: int, events_at: int, count: int) -> None:
+    """Note the runtime's `epoll` set, if this is the first wait of a Go program that looks like the network poller's.
 
-    The first call that looks like the network poller's identifies the runtime's `epoll` set. A program
-    can have sets of its own, and a wait on those keeps the processor.
+    A program can have sets of its own. A wait on those holds the P, so it needs the monitor.
     """
     process = thread.process
-    if process.go_monitor is None or thread.call_name != "epoll_pwait":
-        return timeout_ms
-    if process.go_poller_fd is None:
-        has_local_array = 0 <= events_at - thread.registers[STACK] < _POLLER_FRAME_BYTES
-        if count == _POLLER_EVENTS and has_local_array:
-            process.go_poller_fd = descriptor
-    # The poller rounds a time below one millisecond up, so a timeout of 1 may be long enough.
-    return timeout_ms + 1 if timeout_ms > 1 and descriptor == process.go_poller_fd else timeout_ms
+    if process.go_monitor is None or process.go_poller_fd is not None:
+        return
+    has_local_array = 0 <= events_at - thread.registers[STACK] < _POLLER_FRAME_BYTES
+    if thread.call_name == "epoll_pwait" and count == _POLLER_EVENTS and has_local_array:
+        process.go_poller_fd = descriptor
+
+
+def poll_timeout_ms(thread: Thread, timeout_ms: int) -> int:
+    """Return the timeout to use for the current `epoll_wait` of any thread."""
+    # Go rounds a delay below 1 ms up, so a timeout of 1 may not wake early. Leave it unchanged.
+    return timeout_ms + 1 if timeout_ms > 1 and _is_poller(thread) else timeout_ms

@@ -1,7 +1,10 @@
 """Generate the tables in `/proc/net` that list a machine's sockets (`proc_net(5)`).
 
-`netstat`, `lsof` and psutil read these tables. So does `ss`, because its netlink socket is refused.
-To find a socket's process, they look for its inode number among the links in `/proc/PID/fd`.
+`netstat`, `lsof` and psutil read these tables. `ss` falls back to them, because its netlink socket is
+refused. To find a socket's process, they look for its inode number in `/proc/PID/fd`.
+
+A *link* here is the target of `/proc/PID/fd/N`, such as `socket:[123]`. Each simulated socket is
+backed by a real Unix socket, and together they are a *virtual file* (`virtual_files.py`).
 """
 
 import _socket
@@ -77,7 +80,10 @@ class _OpenSocket(NamedTuple):
 
 
 def _open_sockets(thread: Thread) -> dict[str, _OpenSocket]:
-    """Return the sockets of all processes of the machine, by link, in a deterministic order."""
+    """Return the sockets of all processes of the machine, by link.
+
+    A socket without a simulated inode number gets one here, so the order must be deterministic.
+    """
     machine = thread.machine
     # The tracer does not see `close`, so look for closed sockets first.
     machine.virtual_files.update()
@@ -114,7 +120,7 @@ def format_tcp_table(thread: Thread, family: int) -> str:
         elif file.connection is not None:
             owned[file.connection] = None
             rows.append(_connection_row(file.connection, file.family, inode))
-    # A connection has no socket before `accept` and after `close`.
+    # A connection has no socket before `accept` or after `close`.
     for connection in thread.machine.stack.connections():
         if connection not in owned:
             address_family = socket.AF_INET6 if ":" in connection.local.address else socket.AF_INET
@@ -157,6 +163,7 @@ def _format_table(rows: list[_Row], family: int) -> str:
         ends = f"{_format_endpoint(row.local, family)} {_format_endpoint(row.remote, family)}"
         queues = f"{row.unsent:08X}:{row.unread:08X}"
         # The timer, the retransmissions, the unanswered probes and the kernel's address are all zero.
+        # The last three columns are the reference count, that address, and the number of dropped packets.
         lines.append(
             f"{slot:4}: {ends} {row.state:02X} {queues} 00:00000000 00000000 {USER_ID:5} {0:8} {row.inode} 1 {0:016} 0\n"
         )

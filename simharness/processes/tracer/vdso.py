@@ -44,7 +44,7 @@ _VERSION: Final = "LINUX_2.6"
 _VERSION_INDEX: Final = 2
 """The index 1 belongs to the base version, which only names the library."""
 _NAME_HASHES: Final = {_LIBRARY_NAME: 0x0DEE_BFA1, _VERSION: 0x03AE_75F6}
-"""The results of the ELF hash function."""
+"""The names of the versions, with their ELF hashes."""
 _STRINGS: Final = "\0".join(("", _LIBRARY_NAME, _VERSION, *[function.name for function in FUNCTIONS], "")).encode()
 
 
@@ -57,7 +57,7 @@ def build_image() -> bytes:
         image[len(image) :] = bytes(offset - len(image)) + table
         return offset
 
-    facts = {
+    dynamic_entries = {
         elf.DT_SONAME: _string_offset(_LIBRARY_NAME),
         elf.DT_STRTAB: append(_STRINGS),
         elf.DT_STRSZ: len(_STRINGS),
@@ -66,10 +66,12 @@ def build_image() -> bytes:
         elf.DT_HASH: append(_hash_table()),
         elf.DT_VERSYM: append(USHORT.pack(0) + USHORT.pack(_VERSION_INDEX) * len(FUNCTIONS)),
         elf.DT_VERDEF: append(_version_definition(_LIBRARY_NAME) + _version_definition(_VERSION)),
-        elf.DT_VERDEFNUM: _VERSION_INDEX,
+        elf.DT_VERDEFNUM: len(_NAME_HASHES),
         elf.DT_NULL: 0,
     }
-    dynamic_offset = append(b"".join(bytes(elf.DynamicEntry(tag=tag, un=value)) for tag, value in facts.items()))
+    dynamic_offset = append(
+        b"".join(bytes(elf.DynamicEntry(tag=tag, un=value)) for tag, value in dynamic_entries.items())
+    )
     image[:_CODE_OFFSET] = _headers(dynamic_offset, len(image))
     return bytes(image)
 

@@ -1,4 +1,6 @@
 # The code of the x86-64 vDSO that guests get. `vdso.py` holds the assembled bytes, and a test checks that both agree.
+# After an edit, run `cc -c vdso.s && objcopy -O binary -j .text vdso.o vdso.bin`. Then copy the bytes of `vdso.bin` to
+# `CODE` in `vdso.py`, and the offsets and sizes from `nm -S vdso.o` to `FUNCTIONS`.
 # Each function answers from the clock page (`clock_page.py`) if it can, and otherwise makes the system call.
 .intel_syntax noprefix
 
@@ -12,12 +14,14 @@
 .set STEADY_CLOCKS, (1 << 1) | (1 << 4) | (1 << 6) | (1 << 7)  # MONOTONIC, MONOTONIC_RAW, MONOTONIC_COARSE, BOOTTIME
 .set WALL_CLOCKS, (1 << 0) | (1 << 5)                          # REALTIME, REALTIME_COARSE
 
-# The address of the clock page. It is 0 until the tracer has mapped the page.
+# The address of the clock page. It is 0 until the tracer has mapped the page. `vdso.py` expects it to come first.
 page_address:
     .quad 0
 
 # Use up one read. ecx is STEADY_END_NS or WALL_END_NS.
 # Return seconds in rax and nanoseconds in rdx, or set the carry flag if no read is left.
+# The time is END_NS - READS_LEFT * READ_NS, so the first read returns the time of the grant.
+# Clobbers rcx and r8. It must preserve rdi and rsi, which the system call needs if no read is left.
 read_page:
     mov r8, [rip + page_address]
     test r8, r8

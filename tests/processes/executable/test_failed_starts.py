@@ -68,11 +68,11 @@ def assert_explained(text: str, reason: str, peer: str = "db") -> None:
 @pytest.mark.parametrize(
     ("behaviour", "settings", "reason"),
     [
-        ("exits", "", "the last of 2 refusals"),
-        ("gives_up", "", "the last of 2 refusals"),
+        ("exits", "", "the last of 2 refused features"),
+        ("gives_up", "", "the last of 2 refused features"),
         ("retries", "", "refused at least 10 times"),
         ("retries", "max_busy_calls = 200", "refused at least 10 times"),
-        ("computes", "turn_seconds = 1", "the last of 2 refusals"),
+        ("computes", "turn_seconds = 1", "the last of 2 refused features"),
     ],
 )
 def test_a_scenario_file(behaviour, settings, reason, tmp_path, monkeypatch, capsys) -> None:
@@ -119,7 +119,7 @@ def test_a_failure_after_a_fault_is_not_blamed_on_the_start() -> None:
     refusal = {"kind": "ProgramErrorTolerated", "signature": "X", "is_not_simulated": True}
     start = [("db", {"kind": "ProgramStarted"}), ("db", refusal)]
     failure = ("db", {"kind": "ProgramFailed", "signature": "E", "error": "E", "traceback": ""})
-    guess = "a guess: db needs X, which is not simulated (its only refusal)"
+    guess = "a guess: db needs X, which is not simulated (the only refused feature)"
     assert start_report([*start, failure], is_hang=False) == [guess]
     assert start_report([*start, (None, {"kind": "Mutation"}), failure], is_hang=True) == []
 

@@ -305,7 +305,7 @@ class Socket:
         wait_for(file, READABLE, limit_ns)
         if isinstance(file, DatagramSocket):
             datagram = file.receive(keep=is_peek)
-            control = control_messages.describe_datagram(datagram, file.options)
+            control = control_messages.received_messages(datagram, file.options)
             return _Received(datagram.data[:size], self._address_tuple(datagram.source), control)
         if is_peek and isinstance(file, PipeEnd) and file.source is not None:
             return _Received(bytes(file.source.data[:size]))

@@ -35,7 +35,8 @@ def _epoll_wait(
     thread.machine.virtual_files.update()
     if not timeout_ms:
         return RUN
-    timeout_ms = go_runtime.poll_timeout_ms(thread, descriptor, events_at, count, timeout_ms)
+    go_runtime.detect_poller(thread, descriptor, events_at, count)
+    timeout_ms = go_runtime.poll_timeout_ms(thread, timeout_ms)
     deadline_ns = thread.deadline_after(None if timeout_ms < 0 else timeout_ms * _NS_PER_MS)
     if thread.process.may_have_signal or (mask and thread.call_name == "epoll_pwait"):
         # Called for its side effect: it clears `may_have_signal` if no signal is pending any more.

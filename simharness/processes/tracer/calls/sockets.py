@@ -222,7 +222,7 @@ def receive(
             datagram = file.receive(keep=is_peek)
             data = datagram.data
             sender_name = _pack_address(file.family, datagram.source)
-            control = control_messages.describe_datagram(datagram, file.options)
+            control = control_messages.received_messages(datagram, file.options)
         elif isinstance(file, NetlinkSocket):
             data = file.receive(keep=is_peek)
             sender_name = _KERNEL_ADDRESS

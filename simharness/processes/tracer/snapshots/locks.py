@@ -21,7 +21,7 @@ class Lock(NamedTuple):
     """A lock, as `/proc/PID/fdinfo` shows it."""
 
     kind: str
-    """POSIX belongs to a process. FLOCK and OFDLCK belong to an open file description."""
+    """POSIX, FLOCK or OFDLCK. A POSIX lock belongs to a process, and the others to an open file description."""
     is_exclusive: bool
     start: int = 0
     length: int = 0
@@ -52,7 +52,10 @@ def acquire_locks(descriptor: int, locks: Iterable[Lock]) -> None:
 
 
 def probe_locks(path: str) -> list[Lock]:
-    """Return the locks on a file by testing for conflicts. They must all belong to one open file description."""
+    """Return the locks on a file by testing for conflicts. Record locks are all returned as OFDLCK.
+
+    The caller must ensure that one open file description holds all the locks, or some may be missed.
+    """
     descriptor = open_despite_mode(path, os.O_RDONLY)
     try:
         locks = list(_locked_ranges(descriptor))
