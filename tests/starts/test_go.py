@@ -1,8 +1,12 @@
-"""No goroutine starves while the tracer delays Go's monitor thread. `.ci/nightly starts` runs this with two versions of Go."""
+"""Delaying Go's monitor thread neither starves goroutines nor hides their races.
+
+`.ci/nightly starts` runs this with two versions of Go.
+"""
 
 import os
 import subprocess
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -16,17 +20,17 @@ MAX_TIMER_DELAY_US = 1_100
 """Go's timers have a resolution of one millisecond."""
 
 
-@pytest.fixture(scope="module")
-def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    path = tmp_path_factory.mktemp("go") / "waits"
-    command = ["go", "build", "-ldflags=-s", "-o", path, ROOT / "tests/processes/apps/go_waits.go"]
+def go_peer(source: str, directory: Path, order: str) -> dict[str, Any]:
+    """Compile a program of tests/processes/apps, and return a peer that runs it."""
+    path = directory / "program"
+    command = ["go", "build", "-ldflags=-s", "-o", path, ROOT / "tests/processes/apps" / source]
     subprocess.run(command, env=os.environ | {"CGO_ENABLED": "1", "CC": "cc"}, check=True)
-    return path
+    return {"a": {"command": ["./program"], "files": {"program": str(path)}, "thread_order": order}}
 
 
 @pytest.mark.parametrize("order", ["first", "drawn"])
-def test_no_goroutine_starves(program: Path, order: str) -> None:
-    peers = {"a": {"command": ["./waits"], "files": {"waits": str(program)}, "thread_order": order}}
+def test_no_goroutine_starves(tmp_path: Path, order: str) -> None:
+    peers = go_peer("go_waits.go", tmp_path, order)
     ran = run(peers, seconds=30)
     assert not ran.failures()
     waits_us = {name: int(value) for name, value in (line.split(": ") for line in ran.printed())}
@@ -34,3 +38,9 @@ def test_no_goroutine_starves(program: Path, order: str) -> None:
     assert len(waits_us) == 10
     assert max(waits_us.values()) <= MAX_WAIT_US, waits_us
     assert run(peers, seconds=30).digest == ran.digest
+
+
+def test_goroutines_still_interleave_in_short_calls(tmp_path: Path) -> None:
+    peers = go_peer("go_race.go", tmp_path, "drawn")
+    lost_rounds = [int(run(peers, seconds=3, seed=seed).printed()[0]) for seed in range(3)]
+    assert sum(lost_rounds) >= 3

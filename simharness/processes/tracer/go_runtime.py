@@ -7,7 +7,7 @@ wait last longer than requested, which Linux may do too.
 - The *monitor* thread (`sysmon`) takes the P from a thread that holds it for too long: in a blocking
   system call, in C code, in a stall or a spin, or just by running. To notice that, the monitor polls
   every 20 µs whenever its process wakes up. `delay_monitor` lets it sleep until one of these cases
-  occurs, or for at most a second.
+  occurs or a thread is preempted, or for at most a second.
 - The *network poller* rounds the time until the next timer down to milliseconds. It therefore wakes
   too early, and waits for one more millisecond. `poll_timeout_ms` joins the two waits.
 
@@ -50,23 +50,23 @@ def detect_monitor(thread: Thread, duration_ns: int) -> None:
 
 def delay_monitor(monitor: Thread) -> Waiting[None]:
     """Before the monitor's sleep, wait until the monitor may have work."""
+    if monitor.restarted is not None:  # the sleep has been delayed already, and keeps its deadline
+        return
+    if any(thread.wait is None for thread in monitor.process.threads if thread is not monitor):
+        return  # once awake, the monitor polls as usual until the other threads wait
     is_needed = partial(_is_monitor_needed, monitor, monitor.process.busy_ns + _GO_SLICE_NS)
-    # A restarted sleep has been delayed already, and keeps its deadline.
-    if monitor.restarted is None and not is_needed() and not monitor.has_signal():
+    if not is_needed() and not monitor.has_signal():
         # A signal ends this wait too, and then interrupts the sleep itself.
         yield Wait(monitor.machine.scheduler.now_ns + _MAX_DELAY_NS, is_needed)
 
 
 def _is_monitor_needed(monitor: Thread, busy_limit_ns: int) -> bool:
-    now_ns = monitor.machine.scheduler.now_ns
     for thread in monitor.process.threads:
         if thread.wait is None or thread is monitor:
             continue
-        if thread.call is None:
-            # The wait of a preempted thread has already expired. A later deadline means a stall or a spin.
-            if (thread.wait.deadline_ns or 0) > now_ns:
-                return True
-        elif not (_is_parked(thread, monitor) or _is_poller(thread)):
+        # A wait outside a call is a stall, a spin or a preemption. The last matters too: the monitor
+        # may then take the P in a short call, which interleaves goroutines and so exposes their races.
+        if thread.call is None or not (_is_parked(thread, monitor) or _is_poller(thread)):
             return True
     return monitor.process.busy_ns >= busy_limit_ns
 
