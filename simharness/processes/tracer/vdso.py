@@ -26,6 +26,9 @@ CODE: Final = bytes.fromhex(
     "4885ff74264885f67521b918000000e87fffffff721548890789d031d2b9e8030000f7f14889470831c0c3b8600000000f05c3"
     # __vdso_time
     "b918000000e856ffffff72094885ff7403488907c3b8c90000000f05c3"
+    # the unwind information
+    "000000011b033b100000000100000040ffffff2c0000001400000000000000017a5200017810011b0c070890010000"
+    "100000001c0000000cffffffbd0000000000000000000000"
 )
 FUNCTIONS: Final = (
     FunctionSymbol("__vdso_clock_gettime", offset=0x39, size=0x3C),
@@ -33,8 +36,10 @@ FUNCTIONS: Final = (
     FunctionSymbol("__vdso_time", offset=0xA8, size=0x1D),
 )
 """The exported functions, with their offsets in `CODE`. For any other, such as `getcpu`, programs make the system call."""
+UNWIND_HEADER: Final = range(0xC8, 0xDC)
+"""The offsets of `unwind_header` in `CODE`."""
 
-_PROGRAM_HEADERS: Final = 2
+_PROGRAM_HEADERS: Final = 3
 _CODE_OFFSET: Final = elf.FileHeader.SIZE + _PROGRAM_HEADERS * elf.ProgramHeader.SIZE
 PAGE_ADDRESS_OFFSET: Final = _CODE_OFFSET
 """Where the image holds the address of the clock page. While that is 0, each function makes its system call."""
@@ -128,7 +133,9 @@ def _headers(dynamic_offset: int, image_size: int) -> bytes:
     )
     whole_image = _segment(elf.PT_LOAD, elf.PF_R | elf.PF_X, range(image_size), PAGESIZE)
     dynamic_section = _segment(elf.PT_DYNAMIC, elf.PF_R, range(dynamic_offset, image_size), ULONG.size)
-    return bytes(file_header) + whole_image + dynamic_section
+    unwind_offsets = range(_CODE_OFFSET + UNWIND_HEADER.start, _CODE_OFFSET + UNWIND_HEADER.stop)
+    unwind_header = _segment(elf.PT_GNU_EH_FRAME, elf.PF_R, unwind_offsets, UINT.size)
+    return bytes(file_header) + whole_image + dynamic_section + unwind_header
 
 
 def _segment(kind: int, flags: int, offsets: range, alignment: int) -> bytes:

@@ -1,6 +1,6 @@
 # The code of the x86-64 vDSO that guests get. `vdso.py` holds the assembled bytes, and a test checks that both agree.
 # After an edit, run `cc -c vdso.s && objcopy -O binary -j .text vdso.o vdso.bin`. Then copy the bytes of `vdso.bin` to
-# `CODE` in `vdso.py`, and the offsets and sizes from `nm -S vdso.o` to `FUNCTIONS`.
+# `CODE` in `vdso.py`, and the offsets and sizes from `nm -S vdso.o` to `FUNCTIONS` and `UNWIND_HEADER`.
 # Each function answers from the clock page (`clock_page.py`) if it can, and otherwise makes the system call.
 .intel_syntax noprefix
 
@@ -102,3 +102,32 @@ __vdso_time:
     syscall
     ret
 .size __vdso_time, . - __vdso_time
+code_end:
+
+# Unwind information, in the format of `.eh_frame_hdr` and `.eh_frame` (Linux Standard Base, section 10.6). Without it,
+# a signal handler could not unwind through a clock read, for a backtrace or to cancel its thread.
+# No function uses the stack, so one rule covers all the code: the return address is at rsp.
+.balign 4, 0
+unwind_header:
+    .byte 1, 0x1b, 0x03, 0x3b  # the version, and the encodings of the next three entries
+    .long common_entry - .
+    .long 1                    # the size of the search table
+    .long read_page - unwind_header, frame_entry - unwind_header
+common_entry:
+    .long frame_entry - . - 4  # the length
+    .long 0                    # marks a common entry
+    .byte 1                    # the version
+    .asciz "zR"                # the data below holds the encoding of addresses
+    .byte 1, 0x78, 16          # the code alignment, the data alignment (-8), and the register of the return address
+    .byte 1, 0x1b              # one byte of data: addresses are 32-bit and relative
+    .byte 0x0c, 7, 8           # the frame starts at rsp + 8
+    .byte 0x90, 1              # the return address is 8 bytes below that
+    .balign 4, 0
+frame_entry:
+    .long entries_end - . - 4  # the length
+    .long . - common_entry
+    .long read_page - ., code_end - read_page
+    .byte 0                    # no data
+    .balign 4, 0
+entries_end:
+    .long 0

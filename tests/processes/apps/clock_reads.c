@@ -1,5 +1,6 @@
 /* Reads clocks through the vDSO, or with system calls. The first argument names a test, and the second is "vdso" or "call". */
 #define _GNU_SOURCE
+#include <execinfo.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdint.h>
@@ -67,6 +68,47 @@ static void wait_together(void) {
     if (child) waitpid(child, NULL, 0);
 }
 
+static volatile int is_set;
+static void *outermost_frame;
+
+static void *find_outermost_frame(void) {
+    void *frames[32];
+    return frames[backtrace(frames, 32) - 1];
+}
+
+static void unwind(int signal) {
+    puts(find_outermost_frame() == outermost_frame ? "unwound" : "stuck");
+    is_set = 1;
+}
+
+/* The signal arrives when the thread is preempted, which happens inside a clock read. */
+static void unwind_from_a_read(void) {
+    outermost_frame = find_outermost_frame();
+    signal(SIGALRM, unwind);
+    setitimer(ITIMER_REAL, &(struct itimerval){{0, 0}, {0, 5000}}, NULL);
+    while (!is_set) read_clock(CLOCK_MONOTONIC);
+}
+
+static void *set_flag_often(void *unused) {
+    for (;; usleep(1000)) is_set = 1;
+}
+
+/* The tracer single-steps a thread out of its spin, and may stop inside the last granted read. */
+static void read_after_spins(void) {
+    pthread_t thread;
+    pthread_create(&thread, NULL, set_flag_often, NULL);
+    int steps_back = 0;
+    for (int round = 0; round < 60; round++) {
+        usleep(5000);
+        for (int read = 0; read < 498; read++) read_clock(CLOCK_MONOTONIC);
+        is_set = 0;
+        while (!is_set) __asm__ volatile(".rept 36\nnop\n.endr");
+        int64_t first = read_clock(CLOCK_MONOTONIC);
+        steps_back += read_clock(CLOCK_MONOTONIC) < first;
+    }
+    printf("%d\n", steps_back);
+}
+
 /* Prints the time that the damaged page gives, and how far the true clock has moved meanwhile. */
 static void overwrite_page(int64_t *page, int64_t value) {
     struct timespec before, fake, after;
@@ -87,6 +129,10 @@ int main(int count, char **words) {
         for (int round = 0; round < 3; round++, sleep(1)) print_all_clocks();
     } else if (!strcmp(words[1], "busy")) {
         wait_together();
+    } else if (!strcmp(words[1], "unwind")) {
+        unwind_from_a_read();
+    } else if (!strcmp(words[1], "spin")) {
+        read_after_spins();
     } else {
         int64_t *page = (int64_t *)atol(getenv("CLOCK_PAGE"));
         int64_t values[] = {0, 1, -1, INT64_MAX, INT64_MIN};

@@ -59,6 +59,15 @@ def test_a_snapshot_keeps_the_page(peers: Peers) -> None:
     assert ran.digest == run(peers("busy", "vdso")).digest
 
 
+def test_a_signal_handler_unwinds_through_a_read(peers: Peers) -> None:
+    assert run(peers("unwind", "vdso")).printed() == ["unwound"]
+
+
+@pytest.mark.nightly
+def test_the_clock_does_not_go_back_after_a_spin(peers: Peers) -> None:
+    assert run(peers("spin", "vdso")).printed() == ["0"]
+
+
 if not IS_ARM:  # there, every read stops. A skip would fail under `--sim-no-skip`
 
     def test_a_guest_that_overwrites_its_page_deceives_only_itself(peers: Peers) -> None:

@@ -14,6 +14,7 @@ EM_X86_64: Final = 62
 
 PT_LOAD: Final = 1
 PT_DYNAMIC: Final = 2
+PT_GNU_EH_FRAME: Final = 0x6474_E550
 PF_X: Final = 1
 PF_R: Final = 4
 
