@@ -46,7 +46,7 @@ _MAX_SEGMENTS: Final = 64
 
 
 def _destination(remote: Endpoint) -> Endpoint:
-    """Return where a connection goes. A wildcard means this machine."""
+    """Return where a connection or a datagram goes. A wildcard means this machine."""
     return Endpoint({ANY: LOOPBACK, ANY_OF_BOTH: LOOPBACK6}.get(remote.address, remote.address), remote.port)
 
 
@@ -438,6 +438,7 @@ class DatagramSocket(InternetSocket):
         if len(data) > _MAX_DATAGRAM:
             raise failure(errno.EMSGSIZE)
         local = self.port().local
+        target = _destination(target)
         source, overrides = read_control(control, self.family, target.address)
         options = self.options | overrides
         if source.interface:

@@ -422,6 +422,12 @@ def multicast_needs_a_membership():
     return results, far.recv(9), change(socket.IP_ADD_MEMBERSHIP, "10.0.0.1"), foreign
 
 
+@probe
+def a_datagram_to_the_wildcard_stays_on_this_machine():
+    near, far = udp_port(), udp_port()
+    return near.sendto(b"x", ("0.0.0.0", far.getsockname()[1])), far.recv(9)
+
+
 def curious_port(family=socket.AF_INET, host="127.0.0.1"):
     """Return a UDP socket that asks for all control messages."""
     sock = socket.socket(family, socket.SOCK_DGRAM)
