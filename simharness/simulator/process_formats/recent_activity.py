@@ -7,6 +7,7 @@ earlier ones. A server that hangs may instead be retrying an earlier one, so rep
 named too. Repetition does not affect the guess, since servers also repeat harmless calls, such as reading TCP_INFO.
 """
 
+import re
 from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
@@ -16,6 +17,7 @@ from simharness.support.safe_repr import printable
 
 _MAX_LINES: Final = 5
 _MAX_LINE_CHARS: Final = 200
+_ERROR_WORDS: Final = re.compile(r"\b(error|fatal|panic)\b|exception\b", re.IGNORECASE)
 
 
 class RecentActivity:
@@ -24,6 +26,8 @@ class RecentActivity:
     def __init__(self, peer: str) -> None:
         self._peer = peer
         self._output: deque[str] = deque(maxlen=_MAX_LINES)
+        self._error_line = ""
+        """The last line that mentions an error. A stack trace often pushes it out of `_output`."""
         self._refusals: dict[str, int] = {}
         """A lower bound on how often each feature was refused, ordered by first refusal."""
 
@@ -32,12 +36,18 @@ class RecentActivity:
         for event in events:
             match event:
                 case {"kind": "ProgramPrinted" | "ProgramLogged"}:
-                    lines = (program_output(event) or "").splitlines()
-                    self._output.extend(line for line in lines if line.strip())
+                    for line in (program_output(event) or "").splitlines():
+                        self._add_line(line)
                 case {"is_not_simulated": True, "signature": str(feature)}:
                     self._refusals.setdefault(feature, 1)
                 case {"kind": "ProgramRefusalRepeated", "signature": str(feature), "times": int(times)}:
                     self._refusals[feature] = times
+
+    def _add_line(self, line: str) -> None:
+        if line.strip():
+            self._output.append(line)
+        if _ERROR_WORDS.search(line):
+            self._error_line = line
 
     def describe(self, shown_error: str = "") -> list[str]:
         """Return the lines for a report. They add nothing on the output that `shown_error` already covers."""
@@ -48,7 +58,10 @@ class RecentActivity:
             return [] if shown_error else [f"{self._peer} has printed nothing"]
         if f"  {self._output[-1]}\n" in f"{shown_error}\n":  # an error quotes output with this indent too
             return []
-        quoted = [f"  {printable(line.expandtabs()[:_MAX_LINE_CHARS])}" for line in self._output]
+        lines = list(self._output)
+        if self._error_line and self._error_line not in lines:
+            lines = [self._error_line, "...", *lines]
+        quoted = [f"  {printable(line.expandtabs()[:_MAX_LINE_CHARS])}" for line in lines]
         return [f"last output of {self._peer}:", *quoted]
 
     def _guess_lines(self) -> list[str]:

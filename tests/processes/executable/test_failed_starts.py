@@ -124,6 +124,13 @@ def test_a_failure_after_a_fault_is_not_blamed_on_the_start() -> None:
     assert start_report([*start, (None, {"kind": "Mutation"}), failure], is_hang=True) == []
 
 
+def test_an_error_above_a_stack_trace_is_shown() -> None:
+    lines = ["starting", "Error: no such host", *[f"  frame {number}" for number in range(6)]]
+    events = [("db", {"kind": "ProgramPrinted", "stream": "stderr", "text": line}) for line in lines]
+    report = start_report([("db", {"kind": "ProgramStarted"}), *events], is_hang=True)
+    assert report[:4] == ["last output of db:", "  Error: no such host", "  ...", "    frame 1"]
+
+
 def test_refusals_have_their_c_names() -> None:
     attempts = {
         "the socket option IP_TRANSPARENT": "socket().setsockopt(0, 19, 1)",
