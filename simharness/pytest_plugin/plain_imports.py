@@ -26,8 +26,7 @@ class _PlainFinder:
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
         """Return how to import a module without rewriting, or None to ask the next hook."""
-        # A wheel ships `properties/` as `simharness._library`. Those modules are tests, so pytest must rewrite them.
-        is_ours = name.startswith("simharness.") and not name.startswith("simharness._library.")
+        is_ours = name.startswith("simharness.")
         self._is_simharness_used |= is_ours
         if is_ours or (self._is_simharness_used and name.startswith("hypothesis.")):
             return PathFinder.find_spec(name, path, target)
