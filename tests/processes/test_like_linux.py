@@ -5,6 +5,7 @@ import sys
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from simharness.processes.program.guest.sqlite import _first_vfs
 from simharness.simulator.scenario.mutations import PeerPause, Stall
@@ -29,6 +30,13 @@ def test_a_reply_during_a_pause_comes_before_its_timeout(run: Run) -> None:
     """K2."""
     ran = run("like_linux:waits_for_a_reply", peers=("a", "b"), mutations=(PAUSE,))
     assert ran.printed() == ["xx"], ran.failures()
+
+
+def test_a_timeout_can_also_come_before_the_reply(run: Run) -> None:
+    """On Linux, SIGSTOP interrupts `epoll_wait`. An event loop then runs its timers before it polls again."""
+    pause = replace(PAUSE, last_sender_first=True)
+    ran = run("like_linux:waits_for_a_reply", peers=("a", "b"), mutations=(pause,))
+    assert ran.printed() == ["timed out"], ran.failures()
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs epoll")

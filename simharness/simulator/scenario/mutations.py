@@ -523,9 +523,9 @@ class PeerPause(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="peer_p
     peer: str
     duration_ns: int
     last_sender_first: bool | None = None
-    """After the pause, read the last sender's messages first.
+    """After the pause, handle the expired timers, and then read the last sender's messages first.
 
-    A process may read its connections in any order.
+    A process may look at its timers and its connections in any order.
     """
 
 

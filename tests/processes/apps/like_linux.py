@@ -72,7 +72,10 @@ def _two_connections():
 def waits_for_a_reply():
     first, _second = _two_connections()
     threading.Timer(1, int).start()  # it expires before the reply arrives
-    print(first.recv(2).decode())
+    try:
+        print(first.recv(2).decode())
+    except TimeoutError:
+        print("timed out")
 
 
 def polls_two_replies():
