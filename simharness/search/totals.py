@@ -1,5 +1,6 @@
 """Adds judged examples to the totals of their search. Both new examples and replayed known failures count."""
 
+from simharness.search.coverage.counters import injected_kinds
 from simharness.search.coverage.vacuity import add_goals
 from simharness.search.judge_run import Example, ExampleResult
 from simharness.search.result import SearchResult
@@ -16,7 +17,8 @@ def add_to_stats(stats: SearchResult, example: Example, result: ExampleResult) -
     stats.counters.update(result.counters)
     stats.hits.add(example.effects, scenario)
     stats.exposed_peers |= dict.fromkeys(example.exposed_peers)
-    stats.injected.update(fault.kind for fault in example.effects.mutations)  # also those that a test injects itself
+    # The scenario lacks the faults that a test injects itself, and the run lacks those that it never reached.
+    stats.injected.update(injected_kinds(scenario), (fault.kind for fault in example.effects.mutations))
     add_goals(stats.goals, result.goals)
     if result.failure is not None:
         stats.counts.failing_examples += 1
