@@ -77,10 +77,10 @@ def test_what_was_never_hit_is_not_tried() -> None:
 
 
 def test_a_block_without_a_hit_is_not_tried() -> None:
-    kind_by_time = {10: FAULTS_BEGAN, 20: FAULTS_ENDED, 30: FAULTS_BEGAN, 40: FAULTS_ENDED}
+    began, ended = {"kind": FAULTS_BEGAN, "peers": ["a"], "is_alone": False}, {"kind": FAULTS_ENDED}
     events = [
-        EventRecord(virtual_time_ns=at_ns, sequence=0, host_id=TEST_PEER, kind_tag="program", event={"kind": kind})
-        for at_ns, kind in kind_by_time.items()
+        EventRecord(virtual_time_ns=at_ns, sequence=0, host_id=TEST_PEER, kind_tag="program", event=event)
+        for at_ns, event in {10: began, 20: ended, 30: began, 40: ended}.items()
     ]
     hits = hits_of(*(fault.PeerKill(at_ns=at_ns, peer="a") for at_ns in (10, 25, 45)), events=events)
     assert hits.by_block == [1, 0]

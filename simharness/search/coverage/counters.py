@@ -31,11 +31,12 @@ from simharness.search.program_report import IGNORED_KINDS, ignored_errors
 from simharness.simulator.engine.records import EventRecord, MutationRecord, Record
 from simharness.simulator.plugins.registry import assertion_table
 from simharness.simulator.process_formats.interactions import interaction_of
-from simharness.simulator.process_formats.service_test import FAULT_INJECTED, FAULTS_BEGAN, TEST_PEER
+from simharness.simulator.process_formats.service_test import FAULT_INJECTED, FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.mutations import Mutation, Restart, kind_of
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import InputError
+from simharness.support.units import U64_MAX
 
 _FREE_FORM_PREFIXES: Final = ("drop:", "event:", "transition:")
 """Prefixes that any name may follow, because host kinds define their own events."""
@@ -85,13 +86,19 @@ def needs_observer(kinds: Iterable[str]) -> bool:
 
 @dataclass
 class Block:
-    """One block of `world.faults` in a run, until the next one begins."""
+    """One block of `world.faults` in a run. Its work and its mutations count until the next block begins."""
 
     peers: Sequence[str]
     """The services that its faults may hit."""
     has_work: bool
     """Whether one of `peers` took part in an interaction. Always true if only the test function can be hit."""
     mutations: list[MutationRecord]
+    began_ns: int
+    ended_ns: int = U64_MAX
+
+    def is_open_at(self, at_ns: int) -> bool:
+        """Return whether the test was inside the block at a time."""
+        return self.began_ns <= at_ns < self.ended_ns
 
 
 def blocks_of(records: Iterable[Record]) -> list[Block]:
@@ -100,7 +107,10 @@ def blocks_of(records: Iterable[Record]) -> list[Block]:
     for record in records:
         if isinstance(record, EventRecord):
             if record.host_id == TEST_PEER and record.event["kind"] == FAULTS_BEGAN:
-                blocks.append(Block(peers=record.event["peers"], has_work=record.event["is_alone"], mutations=[]))
+                peers, is_alone = record.event["peers"], record.event["is_alone"]
+                blocks.append(Block(peers=peers, has_work=is_alone, mutations=[], began_ns=record.virtual_time_ns))
+            elif record.host_id == TEST_PEER and record.event["kind"] == FAULTS_ENDED:
+                blocks[-1].ended_ns = record.virtual_time_ns
             elif blocks and not blocks[-1].has_work:
                 block = blocks[-1]
                 interaction = interaction_of(record.event)

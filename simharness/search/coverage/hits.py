@@ -12,13 +12,13 @@ from typing import Final
 
 import msgspec
 
+from simharness.search.coverage.counters import blocks_of
 from simharness.search.coverage.fault_coverage import counted
 from simharness.search.faults.effects import Effects, LeaderChange
-from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
+from simharness.simulator.process_formats.service_test import TEST_PEER
 from simharness.simulator.scenario.fault_ends import target_of
 from simharness.simulator.scenario.mutations import Cut, LinkMutation, Mutation
 from simharness.simulator.scenario.scenario import Scenario
-from simharness.support.units import U64_MAX
 
 _NETWORK: Final = "network"
 """The target of a fault that names no peer or relay."""
@@ -69,7 +69,7 @@ class Hits(msgspec.Struct, kw_only=True):
         faults = [fault for fault in effects.effective if not fault.is_end(scenario)]
         for fault in faults:
             self._add_hit(fault, _targets_of(fault, scenario), _leader_at(fault.at_ns, effects.leaders))
-        counts = [sum(fault.at_ns in times_ns for fault in faults) for times_ns in _times_of_blocks(effects)]
+        counts = [sum(block.is_open_at(fault.at_ns) for fault in faults) for block in blocks_of(effects.events)]
         self.by_block = [total + count for total, count in zip_longest(self.by_block, counts, fillvalue=0)]
         if effects.leaders:
             self.leader = self.leader or Leadership()
@@ -153,17 +153,6 @@ class Hits(msgspec.Struct, kw_only=True):
         spared_blocks = [str(number) for number, count in enumerate(self.by_block, 1) if not count]
         if spared_blocks and any(self.by_block):
             yield f"faults with an effect in `world.faults` block {_list_some(spared_blocks)} of {len(self.by_block)}"
-
-
-def _times_of_blocks(effects: Effects) -> list[range]:
-    """Return the times in nanoseconds during which each `world.faults` block of a run was open."""
-    blocks = []
-    for record in effects.events:
-        if record.host_id == TEST_PEER and record.event["kind"] == FAULTS_BEGAN:
-            blocks.append(range(record.virtual_time_ns, U64_MAX))
-        elif record.host_id == TEST_PEER and record.event["kind"] == FAULTS_ENDED:
-            blocks[-1] = range(blocks[-1].start, record.virtual_time_ns)
-    return blocks
 
 
 def _targets_of(fault: Mutation, scenario: Scenario) -> list[str]:
