@@ -41,7 +41,7 @@ _SHOWN_LINK_SETTINGS: Final = ("latency_ns", "jitter_stddev_ns", "loss_prob_ppm"
 
 _CAN_SHRINK_MORE: Final = "note:     shrinking stopped early. To continue: simharness shrink {}"
 _SHRINK_SECONDS: Final = (
-    "          Only pytest shrinks drawn values too. To give it more than {} s, {}raise --sim-shrink-seconds"
+    "          Only pytest shrinks drawn values too. To give it more time, {}pass --sim-shrink-seconds={}"
 )
 _MISSING_IN_PEER: Final = (
     "note:     if it needs a server on localhost or a variable, list it in `simharness_services` or `simharness_env`"
@@ -99,7 +99,7 @@ def _full_ending(failure: Failure, session: Session, *, has_page: bool) -> list[
     if discovery.known_from:
         lines.append(_KNOWN.format(discovery.known_from))
     if discovery.can_shrink_more:
-        lines += _how_to_shrink_more(file, failure.scenario, session)
+        lines += _how_to_shrink_more(file, session)
     lines += _warning_lines(failure)
     lines += [f"replay:   {line}" for line in replay_lines(failure, session)]
     if discovery.blob:
@@ -160,12 +160,12 @@ def _stall_notes(failure: Failure) -> list[str]:
     return [f"note:     the failure needs a pause of {length}"]
 
 
-def _how_to_shrink_more(file: str, scenario: Scenario, session: Session) -> list[str]:
+def _how_to_shrink_more(file: str, session: Session) -> list[str]:
     lines = [_CAN_SHRINK_MORE.format(shlex.quote(file))]
-    if seconds := session.options.seconds_to_shrink(scenario):
+    if seconds := session.options.large_shrink_seconds or session.options.shrink_seconds:
         # A known failure is not shrunk again, so more time alone would not help.
         forget = f"remove {session.known_file} and " if session.known_file else ""
-        lines.append(_SHRINK_SECONDS.format(seconds, forget))
+        lines.append(_SHRINK_SECONDS.format(forget, 2 * seconds))
     return lines
 
 

@@ -90,9 +90,7 @@ def test_shrinking_says_when_it_stops_at_its_limit(
 def test_shrinking_stops_when_its_time_is_up() -> None:
     """The report says how to go on. Only the last step, which ends the run at its failure, comes after the limit."""
     observer = Recording(runs=0)
-    with pytest.raises(
-        PropertyFailedError, match=r"To continue: simharness shrink \S+\n.* 5 s, .* --sim-shrink-seconds"
-    ):
+    with pytest.raises(PropertyFailedError, match=r"To continue: simharness shrink \S+\n.* --sim-shrink-seconds=10"):
         search(observer, shrink_seconds=5)
     assert 5 < len(observer.calls) <= 9
 
