@@ -26,6 +26,7 @@ from contextlib import nullcontext
 from msgspec.structs import replace
 
 from simharness.search import session_options
+from simharness.search.coverage.goals import EFFECT
 from simharness.search.coverage.vacuity import missed_counters, why_vacuous
 from simharness.search.determinism.final_check import FinalCheck
 from simharness.search.distinct_failures import deciding_failure, goes_on_after, is_expected
@@ -211,7 +212,9 @@ class _Search:
         """Record what the examples have left untested, which makes the verdict Inconclusive."""
         result = self._result
         options = self._session.options
-        kinds = sorted({*result.injected, *result.possible_faults})
+        # A search that needs no effect, such as that of an `@example`, is too short to try each allowed kind.
+        allowed_kinds = result.possible_faults if EFFECT in result.goals else []
+        kinds = sorted({*result.injected, *allowed_kinds})
         # In a short search, an injected fault often has no effect. Mention that only if it
         # changes the verdict.
         result.requires = self._test.required(kinds if options.fail_unreached else ())

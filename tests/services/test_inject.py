@@ -75,6 +75,15 @@ def test_named_faults_can_be_required_to_have_an_effect(tmp_path: Path) -> None:
     assert "no message_loss had an effect, the search never tried disk_full" in done.stdout
 
 
+@pytest.mark.slow
+def test_the_short_search_of_an_example_need_not_try_each_kind(tmp_path: Path) -> None:
+    project(tmp_path, test_hand="from tests.services.apps.injected import has_an_example as test_hand")
+    options = "--sim-jobs=1", "--sim-examples=4", "--hypothesis-seed=1", "--sim-fail-unreached", "--sim-json=all.json"
+    run_pytest(tmp_path, *options)
+    searches = json.loads(tmp_path.joinpath("all.json").read_text())["searches"]
+    assert [search["verdict"] for search in searches] == ["Pass", "Inconclusive"]
+
+
 def test_a_fault_of_the_whole_network_excuses_an_outage() -> None:
     loss = sim.fault.MessageLoss(message_kind="tcp", duration_ns=S)
     failure = {"kind": "ProgramFailed", "symptom": Symptom.OUTAGE_ERROR}

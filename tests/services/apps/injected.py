@@ -3,6 +3,8 @@
 import time
 
 import pytest
+from hypothesis import example
+from hypothesis import strategies as st
 
 import simharness as sim
 from tests.services.apps.cases import counter, fails, get
@@ -100,6 +102,13 @@ def names_faults_without_effect(world):
     world.inject(fault.MessageLoss(message_kind="misspelt", duration_ns=S))
     with world.faults(fault.Restart, fault.DiskFull, services="api", outage_seconds=1):
         world.retry(get, host="api-1")
+
+
+@example(host="api-2")
+@sim.test(PAIR, host=st.just("api-1"))
+def has_an_example(world, host):
+    with world.faults(fault.Restart, fault.DiskFull, services="api", outage_seconds=1):
+        world.retry(get, host=host)
 
 
 @sim.test(PAIR)
