@@ -94,6 +94,12 @@ def test_a_restart_of_a_killed_peer_has_no_effect() -> None:
     assert [FAULTS["restart"].effect(restart, effects) for restart in restarts] == [1, 0, 1]
 
 
+def test_a_restart_starts_a_killed_peer() -> None:
+    effects = Effects()
+    effects.complete((), [fault.PeerKill(at_ns=10, peer="a"), fault.Restart(at_ns=20, peers=("b", "a"), down_ns=5)])
+    assert [effects.is_killed("a", at_ns) for at_ns in (15, 25, 35)] == [True, True, False]
+
+
 def test_a_property_says_what_it_has_hit() -> None:
     class Restarts(sim.SimulationMachine):
         scenarios, max_examples, max_duration_ms = sim.meshes("echo", peers=2), 5, 500

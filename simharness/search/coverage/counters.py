@@ -2,8 +2,9 @@
 
 Searches and sweeps add up these counters for their summaries, and a property can demand some of
 them with `requires`. A fault only counts if it had a visible effect, such as a lost or delayed
-message. Kills and restarts count even without one, because the host loses its memory. In a service
-test, no fault of the search counts in a `world.faults` block whose services were idle.
+message. A kill or a restart counts even without one, because the host loses its memory, unless it
+was killed already. In a service test, no fault of the search counts in a `world.faults` block whose
+services were idle.
 
 The counters are named as follows:
 

@@ -11,7 +11,7 @@ whole search. A missed goal makes the search Inconclusive. Each `GoalKind` needs
 `_MESSAGES`, where `{}` stands for the goal's subject.
 
 *Counters* are the totals of a run, keyed by a fault kind (`partition`) or by a prefixed name
-(`event:Elected`). Apart from kills and restarts, a fault is counted only if it had an effect.
+(`event:Elected`). A fault is counted only if it had an effect, as `counters` defines it.
 """
 
 from collections.abc import Iterable, Iterator, Mapping

@@ -26,6 +26,7 @@ from simharness.simulator.scenario.mutations import (
     PeerResurrect,
     PeerSlow,
     RelayBuffer,
+    Restart,
     SlowDisk,
     Stall,
 )
@@ -165,10 +166,11 @@ class Effects:
         return sum(fault.at_ns <= at_ns < fault.at_ns + fault.duration_ns for at_ns in times)
 
     def is_killed(self, peer: str, at_ns: int) -> bool:
-        """Return whether a peer was killed before a time, and has not been resurrected by then."""
-        of_peer = [item for item in self.mutations if item.peers_hit() == (peer,)]
+        """Return whether a peer was killed before a time, and neither a resurrection nor a restart has started it by then."""
+        of_peer = [item for item in self.mutations if peer in item.peers_hit()]
         kills_ns = [item.at_ns for item in of_peer if isinstance(item, PeerKill) and item.at_ns < at_ns]
-        starts_ns = [item.at_ns for item in of_peer if isinstance(item, PeerResurrect) and item.at_ns <= at_ns]
+        steps = [step for item in of_peer if isinstance(item, Restart) for step in item.steps() if step.peer == peer]
+        starts_ns = [item.at_ns for item in of_peer + steps if isinstance(item, PeerResurrect) and item.at_ns <= at_ns]
         return bool(kills_ns) and max(kills_ns) > max(starts_ns, default=-1)
 
     def healed_ns(self, cut: Partition | OneWayCut) -> int:

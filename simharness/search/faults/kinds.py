@@ -328,7 +328,7 @@ def _count_throttled_messages(fault: BandwidthDrop, effects: Effects) -> int:
 
 
 def _loses_memory(fault: PeerKill | Restart, effects: Effects) -> int:
-    """Count the peers that were running. They lose their memory, which an invariant can see without any message or event."""
+    """Count the peers not killed already. They lose their memory, which an invariant can see without a message or event."""
     return sum(not effects.is_killed(peer, fault.at_ns) for peer in fault.peers_hit())
 
 
