@@ -185,7 +185,9 @@ def operation_chart(run: RunReport, window: TimeWindow, *, width: int) -> BarCha
         ValueError: If the events of the operations are malformed.
     """
     events = run.trace.events
-    operations = read_operations((event.host, event.event) for event in events)
+    operations = [
+        each for each in read_operations((event.host, event.event) for event in events) if not each.is_refused
+    ]
     if not operations:
         return None
     evidence: list[Event] = []

@@ -259,7 +259,7 @@ def _goals_of_history(run: Run) -> Goals:
         if event.event["type"] == INVOKE:
             goals[Goal(GoalKind.OPERATION, str(event.event["call"]))] = False
     for operation in operations:
-        if operation.end is not None:
+        if operation.is_ok:
             goals[Goal(GoalKind.OPERATION, str(operation.call))] = True
     return goals
 

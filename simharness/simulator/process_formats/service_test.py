@@ -59,6 +59,13 @@ LEADER_NAMED: Final = "LeaderNamed"
 WORKLOAD_ENDED: Final = "WorkloadEnded"
 """The body of a `world.faults` block has ended. The block stays open for background work and recoveries."""
 FAULTS_ENDED: Final = "FaultsEnded"
+WORKLOAD_FAILED: Final = "WorkloadFailed"
+"""`world.check_workload` has found a violation, and fails the test next. The fields are those of its `Judgement`:
+
+- `note`: what is wrong, in one sentence.
+- `operations`: the `id` of each operation that proves it, as in the `Operation` events of the test peer.
+- `reasons`: for a cycle, why each of them must precede the next one. Otherwise it is empty.
+"""
 FAULT_INJECTED: Final = "FaultInjected"
 """The test injected `fault` by hand. The record of the mutation does not say who asked for it."""
 EVENTS_READ: Final = "EventsRead"
@@ -122,6 +129,7 @@ def is_test_event(kind: str) -> bool:
         LEADER_NAMED,
         WORKLOAD_ENDED,
         FAULTS_ENDED,
+        WORKLOAD_FAILED,
         FAULT_INJECTED,
         EVENTS_READ,
         LINES_VISITED,

@@ -9,76 +9,20 @@ As in `search.py`, a set of operations is a bit mask, and a step is one attempt 
 
 from collections.abc import Iterable, Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from msgspec import Struct
 from msgspec.structs import replace
 
+from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.models import Model, ModelState, resolve_model, specialize_model
 from simharness.simulator.checks.histories.operations import Operation, normalize_history
 from simharness.simulator.checks.histories.search import GaveUpError, Search, bits
-from simharness.simulator.scenario.assertions import Outcome
-from simharness.support.run_context.checker_results import current_results, mark_read, must_be_read
+from simharness.support.run_context.checker_results import must_be_read
 
 MAX_STEPS: Final = 300_000
 """The default step budget for each key, which takes about a second."""
 _FIRST_ROUND_STEPS: Final = 2_000
 _GROWTH_PER_ROUND: Final = 4
-_MAX_SHOWN: Final = 20
-
-
-class Judgement(Struct, frozen=True):
-    """The verdict on a history. It is truthy only for `Pass`, and `str()` explains it.
-
-    A simulated test fails if it reads neither the truth value nor the `outcome`. If there was nothing to judge, reading it
-    rejects the example, as `assume` does. In a property only the truth value does that, so an invariant can compare `outcome`.
-
-    Example:
-        >>> write = sim.checks.Operation(client="a", call="write", argument=1, start=0, end=1)
-        >>> judgement = sim.checks.is_linearizable([write])
-        >>> bool(judgement), judgement.outcome
-        (False, 'Inconclusive')
-        >>> judgement.note
-        'no read was answered, so nothing was tested. Read each key at the end'
-    """
-
-    outcome: Outcome
-    note: str
-    """The reason, in one sentence."""
-    operations: tuple[Operation, ...] = ()
-    """For a `Fail`, a few operations sorted by start time. In every possible order, at least one has a wrong result."""
-    is_vacuous: bool = False
-    """Whether it is `Inconclusive` because there was nothing to judge."""
-
-    def __bool__(self) -> bool:
-        """Tell whether the outcome is `Pass`."""
-        self._read(may_reject=True)
-        return self.outcome == "Pass"
-
-    if not TYPE_CHECKING:  # else a type checker would accept any attribute
-
-        def __getattribute__(self, name: str) -> object:
-            """Note each read of the outcome."""
-            if name == "outcome":
-                self._read(may_reject=not current_results().may_inspect)
-            return object.__getattribute__(self, name)
-
-    def _read(self, *, may_reject: bool) -> None:
-        mark_read(self)
-        if self.is_vacuous and may_reject and (rejection := current_results().rejection):
-            raise rejection(self.note)
-
-    def __str__(self) -> str:
-        """Return the outcome, the reason, and a line for each of the last operations."""
-        lines = [f"  {operation}  [{operation.start} to {operation.end}]" for operation in self.operations]
-        if len(lines) > _MAX_SHOWN:
-            lines[:-_MAX_SHOWN] = [f"  ({len(lines) - _MAX_SHOWN} earlier operations)"]
-        outcome = object.__getattribute__(self, "outcome")  # printing a judgement does not check it
-        return "\n".join([f"{outcome}: {self.note}", *lines])
-
-    def __repr__(self) -> str:
-        """Return the text in one line, which pytest shows for a plain `assert`."""
-        return f"<{'; '.join(' '.join(line.split()) for line in str(self).splitlines())}>"
 
 
 def is_linearizable(
@@ -109,7 +53,7 @@ def is_linearizable(
           a: write(1) -> None  [0 to 1]
           b: read() -> None  [2 to 3]
     """
-    searches = _searches_by_key(normalize_history(history), resolve_model(model), by_client=False)
+    searches = _searches_by_key(_without_refused(history), resolve_model(model), by_client=False)
     return must_be_read(_judge(searches, max_steps, by_client=False))
 
 
@@ -129,13 +73,17 @@ def is_sequentially_consistent(
         >>> sim.checks.is_sequentially_consistent([write, stale]).outcome  # b may lag behind
         'Pass'
     """
-    operations = normalize_history(history)
+    operations = _without_refused(history)
     searches = _searches_by_key(operations, resolve_model(model), by_client=True)
     per_key = _judge(searches, max_steps, by_client=True)
     if per_key.is_vacuous or not per_key or len(searches) == 1:
         return must_be_read(per_key)
     together = Search(operations, by_client=True, model=_combined_model(searches))
     return must_be_read(_judge([together], max_steps, by_client=True))
+
+
+def _without_refused(history: Iterable[Operation]) -> list[Operation]:
+    return [operation for operation in normalize_history(history) if not operation.is_refused]
 
 
 def _searches_by_key(operations: Sequence[Operation], model: Model, *, by_client: bool) -> list[Search]:

@@ -8,6 +8,9 @@ A client records the event `Operation` when it starts an operation and when it e
 `type` at the end is `ok`, `fail` (it has certainly not happened) or `unknown` (it may have happened, or may still happen).
 `id` tells the open operations of one client apart. `key`, `argument` and `result` may be left out. The names are those of Jepsen,
 whose `info` is `unknown` here.
+
+The client is the host that records the event. A host with several clients, such as the test peer of a workload, names the `client`
+in both events. It adds the `member` that it asks to the first event, and the `error`, if any, to the second.
 """
 
 from collections.abc import Hashable, Iterable, Mapping
@@ -29,7 +32,7 @@ Time = Any
 
 
 class Operation(Struct, frozen=True, kw_only=True):
-    """One operation by one client. Omit operations that definitely had no effect from the history.
+    """One operation by one client.
 
     Example:
         >>> timed_out = sim.checks.Operation(client="a", call="put", argument=1, start=0.0, end=None)
@@ -40,6 +43,8 @@ class Operation(Struct, frozen=True, kw_only=True):
 
     client: Hashable
     """The name or number of a thread or task. If its next operation starts just as this one ends, this one comes first."""
+    member: str | None = None
+    """The member of the cluster that the client asked. It is only for reports."""
     call: str
     key: Any = None
     argument: Any = None
@@ -49,11 +54,20 @@ class Operation(Struct, frozen=True, kw_only=True):
     """A time before the request was sent."""
     end: Time | None
     """A time after the reply arrived. None if the result is unknown: the operation may take effect later, or never."""
+    is_refused: bool = False
+    """Whether the operation certainly had no effect, such as an aborted transaction."""
+
+    @property
+    def is_ok(self) -> bool:
+        """Whether the client received a result."""
+        return self.end is not None and not self.is_refused
 
     def __str__(self) -> str:
         """Return the operation as a call: `x: put(k1, 7) -> ok`."""
         given = ", ".join(str(value) or "''" for value in (self.key, self.argument) if value is not None)
-        return f"{self.client}: {self.call}({given}) -> {'unknown' if self.end is None else self.result}"
+        place = "" if self.member is None else f" at {self.member}"
+        outcome = "unknown" if self.end is None else self.result
+        return f"{self.client}{place}: {self.call}({given}) -> {'refused' if self.is_refused else outcome}"
 
 
 def normalize_history(history: Iterable[Operation]) -> list[Operation]:
@@ -91,7 +105,7 @@ def require_hashable(value: object) -> None:
 
 
 def read_operations(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> list[Operation]:
-    """Return the operations of a run, in the order in which they started. Those that failed are left out: they changed nothing.
+    """Return the operations of a run, in the order in which they started.
 
     Args:
         events: The host and the event of each record, in the order of the run. Other events are skipped.
@@ -105,7 +119,7 @@ def read_operations(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> l
     for position, (host, event) in enumerate(events):
         if event["kind"] != EVENT:
             continue
-        client = host or ""
+        client = event.get("client") or host or ""
         event_type = event.get("type")
         identity = (client, frozen(event.get("id")))
         if event_type == INVOKE:
@@ -114,7 +128,13 @@ def read_operations(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> l
             key = frozen(event.get("key"))
             argument = frozen(event.get("argument"))
             operations[position] = Operation(
-                client=client, call=event["call"], key=key, argument=argument, start=position, end=None
+                client=client,
+                member=event.get("member"),
+                call=event["call"],
+                key=key,
+                argument=argument,
+                start=position,
+                end=None,
             )
         elif event_type not in ENDS:
             choices = ", ".join([INVOKE, *ENDS])
@@ -126,7 +146,7 @@ def read_operations(events: Iterable[tuple[str | None, Mapping[str, Any]]]) -> l
             if event_type == "ok":
                 operations[start] = replace(operations[start], result=frozen(event.get("result")), end=position)
             elif event_type == "fail":
-                del operations[start]
+                operations[start] = replace(operations[start], end=position, is_refused=True)
     return list(operations.values())
 
 

@@ -6,9 +6,9 @@ offending operations back to events. An operation's `start` and `end` are indice
 
 from collections.abc import Callable
 
+from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.linearizability import (
     MAX_STEPS,
-    Judgement,
     is_linearizable,
     is_sequentially_consistent,
 )
@@ -52,7 +52,7 @@ def _judge_run(run: Trace, judge: Callable[..., Judgement], model: str, max_step
     judgement = judge(operations, model, max_steps=max_steps)
     if judgement.outcome == "Inconclusive":
         return tracked_result(0, ())
-    completed_count = sum(operation.end is not None for operation in operations)
+    completed_count = sum(operation.is_ok for operation in operations)
     return tracked_result(completed_count, [events[index] for index in _evidence_indices(judgement)])
 
 

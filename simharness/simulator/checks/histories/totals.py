@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Hashable, Iterable, Mapping
 from typing import Final
 
-from simharness.simulator.checks.histories.linearizability import Judgement
+from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.support.run_context.checker_results import must_be_read
 
 _MAX_SHOWN: Final = 10

@@ -1,0 +1,71 @@
+"""The result that every checker of a history returns."""
+
+from itertools import zip_longest
+from typing import TYPE_CHECKING, Final
+
+from msgspec import Struct
+
+from simharness.simulator.checks.histories.operations import Operation
+from simharness.simulator.scenario.assertions import Outcome
+from simharness.support.run_context.checker_results import current_results, mark_read
+
+_MAX_SHOWN: Final = 20
+
+
+class Judgement(Struct, frozen=True):
+    """The verdict on a history. It is truthy only for `Pass`, and `str()` explains it.
+
+    A simulated test fails if it reads neither the truth value nor the `outcome`. If there was nothing to judge, reading it
+    rejects the example, as `assume` does. In a property only the truth value does that, so an invariant can compare `outcome`.
+
+    Example:
+        >>> write = sim.checks.Operation(client="a", call="write", argument=1, start=0, end=1)
+        >>> judgement = sim.checks.is_linearizable([write])
+        >>> bool(judgement), judgement.outcome
+        (False, 'Inconclusive')
+        >>> judgement.note
+        'no read was answered, so nothing was tested. Read each key at the end'
+    """
+
+    outcome: Outcome
+    note: str
+    """The reason, in one sentence."""
+    operations: tuple[Operation, ...] = ()
+    """For a `Fail`, the few operations that prove it. They are sorted by start time, unless they form a cycle."""
+    reasons: tuple[str, ...] = ()
+    """For a cycle, why each operation must precede the next one, and the last operation the first."""
+    is_vacuous: bool = False
+    """Whether it is `Inconclusive` because there was nothing to judge."""
+
+    def __bool__(self) -> bool:
+        """Tell whether the outcome is `Pass`."""
+        self._read(may_reject=True)
+        return self.outcome == "Pass"
+
+    if not TYPE_CHECKING:  # else a type checker would accept any attribute
+
+        def __getattribute__(self, name: str) -> object:
+            """Note each read of the outcome."""
+            if name == "outcome":
+                self._read(may_reject=not current_results().may_inspect)
+            return object.__getattribute__(self, name)
+
+    def _read(self, *, may_reject: bool) -> None:
+        mark_read(self)
+        if self.is_vacuous and may_reject and (rejection := current_results().rejection):
+            raise rejection(self.note)
+
+    def __str__(self) -> str:
+        """Return the outcome, the reason, and a line for each of the last operations."""
+        lines = [
+            f"  {operation}  [{operation.start} to {operation.end}]" + (f"\n    {reason}" if reason else "")
+            for operation, reason in zip_longest(self.operations, self.reasons)
+        ]
+        if len(lines) > _MAX_SHOWN:
+            lines[:-_MAX_SHOWN] = [f"  ({len(lines) - _MAX_SHOWN} earlier operations)"]
+        outcome = object.__getattribute__(self, "outcome")  # printing a judgement does not check it
+        return "\n".join([f"{outcome}: {self.note}", *lines])
+
+    def __repr__(self) -> str:
+        """Return the text in one line, which pytest shows for a plain `assert`."""
+        return f"<{'; '.join(' '.join(line.split()) for line in str(self).splitlines())}>"
