@@ -35,3 +35,9 @@ def transmission_ns(byte_len: int, bandwidth_bps: int) -> int:
         ZeroDivisionError: If `bandwidth_bps` is 0.
     """
     return byte_len * NS_PER_S // bandwidth_bps
+
+
+def seconds(at_ns: int) -> str:
+    """Return a virtual time in seconds, rounded down to milliseconds."""
+    ms = at_ns // NS_PER_MS
+    return f"{ms // 1000}.{ms % 1000:03} s"

@@ -14,7 +14,6 @@ from simharness.report.html.lanes import window_picture
 from simharness.report.html.run_page import render_page
 from simharness.report.html.templating import render
 from simharness.report.story.fault_spans import FaultSpan, faults_of
-from simharness.report.story.record_text import seconds
 from simharness.report.story.run_report import FailedCheck, RunReport, record_run
 from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline
@@ -24,6 +23,7 @@ from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario.checks import Event, Trace
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.units import NS_PER_MS as MS
+from simharness.support.units import seconds
 from simharness.systems.echo.kind import KIND
 from tests.cli.support import BREAKS, HOLDS, Terminal
 from tests.documents import ROOT

@@ -12,10 +12,10 @@ from simharness.report.html import lanes
 from simharness.report.html.lanes import LaneLayout
 from simharness.report.html.run_page import draw_run
 from simharness.report.story.fault_spans import FaultSpan
-from simharness.report.story.record_text import seconds
 from simharness.report.story.run_report import record_run
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario_files.loader import loads
+from simharness.support.units import seconds
 from tests.search.shrink.test_causes import TWO_CUTS
 
 

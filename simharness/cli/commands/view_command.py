@@ -17,7 +17,6 @@ from simharness.cli.formatting import print_json
 from simharness.cli.view_files import page_path
 from simharness.report.html.run_page import draw_run
 from simharness.report.story.live_report import read_live_run
-from simharness.report.story.record_text import seconds
 from simharness.report.story.run_report import RunReport, record_run
 from simharness.simulator.bundle.files import write_file
 from simharness.simulator.bundle.reader import open_checked
@@ -25,6 +24,7 @@ from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario_files.loader import load
 from simharness.support.errors import InputError, UsageError
 from simharness.support.safe_repr import printable
+from simharness.support.units import seconds
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:

@@ -8,13 +8,12 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from simharness.report.story.record_text import seconds
 from simharness.report.story.run_report import NOT_IN_TRACE, RunReport
 from simharness.report.story.states import StateRow, StateSpan
 from simharness.report.story.timeline import TimeWindow
 from simharness.simulator.checks.histories.operations import EVENT, read_operations
 from simharness.simulator.scenario.checks import Event
-from simharness.support.units import NS_PER_MS
+from simharness.support.units import NS_PER_MS, seconds
 
 RIGHT_MARGIN: Final = 40
 _COLOURS: Final = ("#e3eef9", "#ffd27f", "#e8915b", "#a9c7a0", "#9b8fc4", "#7b8794")

@@ -15,7 +15,7 @@ from simharness.report.story import causes
 from simharness.report.story.failure_history import History
 from simharness.report.story.fault_spans import faults_of
 from simharness.report.story.history_builder import LISTED_INFLUENCES, failure_history, peer_names
-from simharness.report.story.record_text import describe_event, is_command, seconds
+from simharness.report.story.record_text import describe_event, is_command
 from simharness.report.story.requests import describe_origin, describe_request
 from simharness.report.story.run_report import RunReport
 from simharness.report.story.states import SampledStates, StateSpan, beliefs_of, sample_states, states_of
@@ -25,6 +25,7 @@ from simharness.search.shrink.causes import REDRAWN_RUNS, Explanation, causes_of
 from simharness.simulator.engine.call_trace import requests_of
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.support.errors import UsageError
+from simharness.support.units import seconds
 
 _WIDTH: Final = 1_050
 _SVG_FILE_WIDTH: Final = 900

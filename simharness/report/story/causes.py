@@ -11,10 +11,10 @@ from typing import Final
 import msgspec
 
 from simharness.report.story.fault_spans import fault_label
-from simharness.report.story.record_text import seconds
 from simharness.search.shrink.causes import REDRAWN_RUNS, SEEDS, Cause, Explanation, Needed
 from simharness.simulator.process_formats.service_test import FAULTS_BEGAN
 from simharness.simulator.scenario.mutations import Triggered, mutation_of
+from simharness.support.units import seconds
 
 _IMPAIRMENTS: Final = {
     "loss_prob_ppm": "message loss",

@@ -11,10 +11,10 @@ from itertools import takewhile
 from textwrap import wrap
 from typing import Final, Literal, NamedTuple
 
-from simharness.report.story.record_text import seconds
 from simharness.report.story.short_text import COLUMNS, cut, height
 from simharness.report.story.trial_report import TrialReport
 from simharness.support.safe_repr import printable
+from simharness.support.units import seconds
 
 _MAX_LINE_CHARS: Final = 170
 _BRIEF_LINE_CHARS: Final = COLUMNS - 4

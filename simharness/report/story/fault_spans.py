@@ -13,11 +13,11 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.report.story.record_text import seconds
 from simharness.simulator.process_formats.program_events import PROCESS_KINDS
 from simharness.simulator.scenario.checks import Trace
 from simharness.simulator.scenario.fault_ends import ends
 from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, ProcessExit, ProcessSignal
+from simharness.support.units import seconds
 
 _FAULT_LABELS: Final = {"partition": "network cut", "peer_kill": "down", "peer_pause": "paused", "peer_slow": "slow"}
 _SIGKILL: Final = 9

@@ -31,7 +31,6 @@ from simharness.report.story.record_text import (
     describe_event,
     ends_of,
     is_command,
-    seconds,
     tag_of,
 )
 from simharness.report.story.request_rows import request_rows
@@ -47,6 +46,7 @@ from simharness.simulator.process_formats.program_events import FAULT_EFFECTS, P
 from simharness.simulator.process_formats.service_test import is_test_event
 from simharness.simulator.scenario.checks import Event
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.units import seconds
 
 LISTED_INFLUENCES: Final = 20
 """How many influences the run page lists, and highlights when it opens."""

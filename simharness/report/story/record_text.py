@@ -16,7 +16,7 @@ from simharness.simulator.engine.records import COMMAND_ID, OPERATION
 from simharness.simulator.process_formats.program_events import program_output
 from simharness.simulator.scenario.checks import Event
 from simharness.support.canonical_json import readable
-from simharness.support.units import NS_PER_MS
+from simharness.support.units import seconds
 
 _MAX_DETAILS: Final = 300
 CRASHED_RECEIVER: Final = ", and the host crashed while handling it"
@@ -85,9 +85,3 @@ def describe_message(message: Message, peers: Sequence[str]) -> str:
     return (
         f"{tag_of(message)} from {route}, sent {seconds(message.sent_at_ns)}, {outcome}: {content_of(message, peers)}"
     )
-
-
-def seconds(at_ns: int) -> str:
-    """Return a virtual time in seconds, rounded down to milliseconds."""
-    ms = at_ns // NS_PER_MS
-    return f"{ms // 1000}.{ms % 1000:03} s"

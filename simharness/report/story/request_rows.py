@@ -18,7 +18,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from simharness.report.story.failure_history import HistoryRow
-from simharness.report.story.record_text import describe_event, seconds
+from simharness.report.story.record_text import describe_event
 from simharness.report.story.relevance import Ranked, Relevance, rank_requests
 from simharness.report.story.requests import MIN_REPEATS, Group, abbreviated, describe_origin, groups_of
 from simharness.report.story.timeline import Timeline, distance_ns
@@ -27,6 +27,7 @@ from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.program_events import FAULT_EFFECTS
 from simharness.simulator.process_formats.service_test import TEST_BEGAN
 from simharness.simulator.scenario.checks import Event
+from simharness.support.units import seconds
 
 _MAX_ROWS: Final = 36
 _MAX_OVERLAPS: Final = 3

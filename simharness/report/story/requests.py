@@ -22,10 +22,9 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from simharness.report.story.record_text import seconds
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.interactions import RequestEffect
-from simharness.support.units import NS_PER_MS
+from simharness.support.units import NS_PER_MS, seconds
 
 _LATE_NS: Final = 500 * NS_PER_MS
 """Shorter delays are not mentioned."""

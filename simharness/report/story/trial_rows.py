@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from enum import IntEnum, auto
 from typing import Final, NamedTuple
 
-from simharness.report.story.record_text import seconds
 from simharness.report.story.requests import abbreviated
 from simharness.report.story.short_text import cut
 from simharness.search.findings.proof import outcome_text, statement_text
@@ -14,7 +13,7 @@ from simharness.search.findings.senders import is_during
 from simharness.search.findings.sql_text import is_control
 from simharness.search.findings.trial_log import Call, TrialLog
 from simharness.simulator.process_formats.origins import CodeLine
-from simharness.support.units import NS_PER_MS
+from simharness.support.units import NS_PER_MS, seconds
 
 _LONG_WAIT_NS: Final = 100 * NS_PER_MS
 _MAX_ANSWER_CHARS: Final = 60
