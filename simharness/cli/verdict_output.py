@@ -18,13 +18,16 @@ from simharness.report.story.short_text import without_library_frames
 from simharness.search.program_report import IGNORED_KINDS, ignored_errors, ignored_lines, program_report
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.checks.claims import RULES_HOLD, default_claim, explanation_of, steps_of, suggests_hang
+from simharness.simulator.checks.histories.proof import Proof, proof_of
 from simharness.simulator.checks.typo_hint import bounded_kind, recordable_event_kinds, remark
+from simharness.simulator.engine.records import OPERATION
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.process_formats.consistency import STATE_COMPARED
 from simharness.simulator.process_formats.program_events import PROGRAM_FAILED
-from simharness.simulator.process_formats.service_test import TEST_BEGAN
+from simharness.simulator.process_formats.service_test import TEST_BEGAN, WORKLOAD_FAILED
 from simharness.simulator.scenario.assertions import Verdict
+from simharness.simulator.scenario.checks import Event
 from simharness.support import canonical_json
 from simharness.support.errors import InputError
 from simharness.support.safe_repr import printable
@@ -41,8 +44,9 @@ _INDENT: Final = " " * LABEL_WIDTH
 
 # These patterns pick lines from the event log without parsing every line as JSON.
 _PROGRAM_REPORT_EVENT: Final = re.compile(
-    rb'\{"kind":"(Program|Mutation"|%s|%s)' % (TEST_BEGAN.encode(), STATE_COMPARED.encode())
+    rb'\{"kind":"(Program|Mutation"|%s)' % f"{TEST_BEGAN}|{STATE_COMPARED}|{WORKLOAD_FAILED}".encode()
 )
+_PROOF_EVENT: Final = re.compile(rb'\{"kind":"(%s)"' % f"{OPERATION}|{WORKLOAD_FAILED}|{PROGRAM_FAILED}".encode())
 _IGNORED_ERROR_EVENT: Final = re.compile(rb'\{"kind":"(%s)"' % "|".join(IGNORED_KINDS).encode())
 _EVENT_KIND: Final = rb'"event":\{"kind":("(?:[^"\\]|\\.)*")'
 
@@ -56,6 +60,8 @@ class VerdictDetails(NamedTuple):
     """The tracebacks of failed programs, and where programs were waiting. Empty if all verdicts pass."""
     typo_hints: Mapping[str, str] = {}
     """A hint for each event kind that may be misspelled, since an upper bound on it would always pass."""
+    proofs: Mapping[str, Proof] = {}
+    """The proof of each failed history, keyed by the name of its verdict."""
 
 
 # Printing
@@ -87,6 +93,9 @@ def _print_verdict(verdict: Verdict, details: VerdictDetails) -> None:
     print(f"{coloured(verdict.outcome)} {verdict.name} {claim}".rstrip())
     if lines := explanation_of(verdict):
         print("\n".join(f"{_INDENT}{printable(line)}" for line in lines))
+        return
+    if proof := details.proofs.get(verdict.name):
+        print("\n".join(f"{_INDENT}{printable(line)}" for line in [proof.note, *proof.lines()]))
         return
     if verdict.note:
         print(f"{_INDENT}{printable(verdict.note)}")
@@ -144,6 +153,7 @@ def read_details(verdicts: Sequence[Verdict], bundle: Bundle) -> VerdictDetails:
         quotes=_read_quotes(verdicts, bundle),
         program_report=_read_program_report(verdicts, bundle),
         typo_hints=_find_typo_hints(verdicts, bundle),
+        proofs=_read_proofs(verdicts, bundle),
     )
 
 
@@ -158,6 +168,18 @@ def read_program_failures(bundle: Bundle) -> list[str]:
     """Return the distinct signatures of the run's program failures, in order of occurrence."""
     events = [canonical_json.parse(line)["event"] for line in bundle.lines() if PROGRAM_FAILED.encode() in line]
     return list(dict.fromkeys(str(event.get("signature")) for event in events if event["kind"] == PROGRAM_FAILED))
+
+
+def _read_proofs(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, Proof]:
+    if all(verdict.outcome != "Fail" for verdict in verdicts):
+        return {}
+    events = []
+    for number, line in enumerate(bundle.lines()):
+        if _PROOF_EVENT.search(line):
+            record = canonical_json.parse(line)
+            event = record["event"]
+            events.append(Event(number, record["virtual_time_ns"], record["host_id"], event["kind"], event))
+    return {verdict.name: proof for verdict in verdicts if (proof := proof_of(verdict, events))}
 
 
 def _read_quotes(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, str]:

@@ -3,6 +3,7 @@
 Between its headline and its ending, a report has up to four sections: the evidence (such as a
 traceback), the steps, the faults, and the history of what led to the failure. A trial, which is a run
 of `check_consistency`, has its own `TrialReport` in place of the last three, and opens with its cause.
+For a cluster or a failed history, the sections of `cluster.py` replace the faults.
 
 Truncating the full report would lose the history, which shows the cause. So the brief report gives
 each section an equal share of the screen, and a section that needs less leaves the rest to the others.
@@ -11,7 +12,15 @@ each section an equal share of the screen, and a section that needs less leaves 
 from collections.abc import Sequence
 from typing import Final
 
-from simharness.report.story.failure_history import History, fault_lines, history_lines, most_relevant, repeats_faults
+from simharness.report.story.failure_history import (
+    History,
+    Section,
+    fault_lines,
+    history_lines,
+    most_relevant,
+    repeats_faults,
+    section_lines,
+)
 from simharness.report.story.short_text import COLUMNS, clipped, cut, height, short_tracebacks, without_library_frames
 from simharness.report.story.trial_report import TrialReport
 from simharness.search.failure_text import brief_ending, describe, explanation
@@ -38,7 +47,10 @@ def full_report(
         cause = trial.cause_lines(is_brief=False)
         story = _indented(trial.detail_lines())
     else:
-        story = _faults(failure, history, is_brief=False) + _titled(_CAUSES, history_lines(_causes(failure, history)))
+        story = _faults(failure, history, is_brief=False)
+        for section in _cluster_sections(history):
+            story += _indented(section_lines(section))
+        story += _titled(_CAUSES, history_lines(_causes(failure, history)))
     return describe(failure, session, story, cause=cause, has_page=has_page, may_run=may_run)
 
 
@@ -52,7 +64,8 @@ def brief_report(failure: Failure, session: Session, history: History | None, *,
         body = _fit_trial(evidence, trial, ROWS - height(opening + ending))
     else:
         sections = [without_library_frames(evidence), steps, _faults(failure, history, is_brief=True)]
-        body = _fit_sections(sections, _causes(failure, history), ROWS - height(opening + ending))
+        room = ROWS - height(opening + ending)
+        body = _fit_sections(sections, _cluster_sections(history), _causes(failure, history), room)
     return without_controls("\n".join([*opening, *body, *ending]))
 
 
@@ -66,11 +79,16 @@ def _indented(lines: Sequence[str]) -> list[str]:
     return [f"  {line}" for line in lines]
 
 
-def _fit_sections(sections: Sequence[Sequence[str]], history: History, room: int) -> list[str]:
+def _fit_sections(
+    sections: Sequence[Sequence[str]], cluster: Sequence[Section], history: History, room: int
+) -> list[str]:
     """Clip each section to its share of `room` rows, and fill the remaining rows with the history."""
     heights = [height(section) for section in (*sections, _brief_history(history))]
+    heights += [height(section_lines(section, ROWS)) for section in cluster]
     share = _largest_share(heights, room)
     lines = [line for section in sections for line in clipped(section, share)]
+    for section in cluster:
+        lines += _indented(section_lines(section, share))
     history_room = max(room - height(lines), _MIN_SHARE) - 1  # the title takes one row
     return lines + _brief_history(most_relevant(history, history_room))
 
@@ -98,8 +116,13 @@ def _trial(failure: Failure, history: History | None) -> TrialReport | None:
     return TrialReport(log, failure.cause or cause_of(log))
 
 
+def _cluster_sections(history: History | None) -> Sequence[Section]:
+    return () if history is None else history.sections
+
+
 def _faults(failure: Failure, history: History | None, *, is_brief: bool) -> list[str]:
-    if history is None or failure.scenario.test is None:  # outside service tests, faults appear among the steps
+    # Outside service tests, faults appear among the steps.
+    if history is None or history.sections or failure.scenario.test is None:
         return []
     return _titled("faults:", fault_lines(history, is_brief=is_brief) or ["none"])
 

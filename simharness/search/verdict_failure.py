@@ -1,7 +1,7 @@
 """Turn the verdicts of a run into a `Failure`, with its headline and evidence.
 
 The earliest Fail decides. Its wording depends on what has failed: a consistency check, a step of a state
-machine, a checker that explains itself, a program, or any other assertion. Aborts and nondeterminism have
+machine, a checker that explains itself, a history, a program, or any other assertion. Aborts and nondeterminism have
 no verdict, so `judge_run.py` builds their failures.
 """
 
@@ -26,18 +26,19 @@ from simharness.simulator.checks.claims import (
     milliseconds,
     suggests_hang,
 )
+from simharness.simulator.checks.histories.proof import proof_of
 from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.disk.interface import interrupted_call_note
 from simharness.simulator.engine.records import CALL_INTERRUPTED, EventRecord, Record
 from simharness.simulator.process_formats.consistency import INCONSISTENCY, Inconsistency
 from simharness.simulator.process_formats.program_events import PROCESS_KINDS, PROGRAM_FAILED
 from simharness.simulator.process_formats.service_test import TEST_PEER
-from simharness.simulator.run import in_bundle_order
+from simharness.simulator.run import in_bundle_order, numbered_events
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario.scenario import Scenario, trial_of
 from simharness.support.raised import Raised
-from simharness.support.units import NS_PER_MS
+from simharness.support.units import NS_PER_MS, seconds
 
 _MAX_EVIDENCE_LINES: Final = 6
 _MAX_TITLE_LENGTH: Final = 150
@@ -78,13 +79,14 @@ def failure_from_verdicts(
         return replace(failure, evidence=tuple(explanation[1:]), is_explained=True)
 
     context = (*_program_lines(verdict, records, scenario, program_error), *_interruption_note(records, scenario))
+    if program_error is not None:
+        failure = replace(failure, error_at=str(program_error.event.get("signature")))
+    if proof := proof_of(verdict, numbered_events(in_bundle_order(records))):
+        # The error of a workload comes at the end of its test, long after the violation.
+        suffix = f" (at {seconds(verdict.failed_at_ns)} in {property_name})" if program_error is None else ""
+        return replace(failure, headline=proof.note + suffix, evidence=(*proof.lines(), *context))
     if program_error is not None:  # the context has its traceback
-        return replace(
-            failure,
-            headline=_program_headline(program_error, scenario, when),
-            error_at=str(program_error.event.get("signature")),
-            evidence=context,
-        )
+        return replace(failure, headline=_program_headline(program_error, scenario, when), evidence=context)
     return replace(failure, claim=claim_of(verdict), evidence=(*_evidence_lines(verdict, records), *context))
 
 

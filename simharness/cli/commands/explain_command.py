@@ -13,10 +13,11 @@ from simharness.cli.progress import ThrottledStatus, show_status
 from simharness.cli.view_files import page_path
 from simharness.report.html.run_page import draw_run, history_of
 from simharness.report.story.causes import describe_certainty, describe_failing_seeds, needed_faults, unneeded_faults
-from simharness.report.story.failure_history import History, history_lines
+from simharness.report.story.failure_history import History, cluster_lines, history_lines
 from simharness.report.story.run_report import record_run
 from simharness.search.shrink.causes import Explanation, explain
 from simharness.simulator.bundle.files import write_file
+from simharness.simulator.checks.histories.proof import Proof
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario_files.loader import load
 from simharness.support.errors import InputError
@@ -56,15 +57,17 @@ def run(args: argparse.Namespace) -> int:
     write_file(out, draw_run(run_report, kinds, explanation=explanation).encode())
 
     history = history_of(run_report, kinds)
+    proof = None if run_report.first_failure is None else run_report.first_failure.proof
     page = printable(str(out))
     if args.json:
         formatting.print_json(_as_json(explanation, history, page))
     else:
-        _print_explanation(explanation, history, page)
+        _print_explanation(explanation, proof, history, page)
     return PASSED
 
 
 def _as_json(explanation: Explanation, history: History, page: str) -> dict[str, object]:
+    rows = sorted([*history.rows, *(row for section in history.sections for row in section.rows)])
     return {
         "failure": str(explanation.failure.signature),
         "needed": [{"faults": needed, "instead": instead} for needed, instead in needed_faults(explanation)],
@@ -73,12 +76,12 @@ def _as_json(explanation: Explanation, history: History, page: str) -> dict[str,
         "failing": explanation.failing,
         "certain_ns": explanation.certain_ns,
         "over_time": [{"at_ns": at_ns, "failing": failing} for at_ns, failing in explanation.over_time],
-        "history": [{"at_ns": row.at_ns, "where": row.where, "text": row.text} for row in history.rows],
+        "history": [{"at_ns": row.at_ns, "where": row.where, "text": row.text} for row in rows],
         "view": page,
     }
 
 
-def _print_explanation(explanation: Explanation, history: History, page: str) -> None:
+def _print_explanation(explanation: Explanation, proof: Proof | None, history: History, page: str) -> None:
     print(f"failure      {explanation.failure.signature}")
     for needed, alternatives in needed_faults(explanation):
         print(f"needed       {printable(needed)}")
@@ -88,5 +91,8 @@ def _print_explanation(explanation: Explanation, history: History, page: str) ->
         print(f"not needed   {printable(fault)}")
     print(f"seeds        {describe_failing_seeds(explanation)}")
     print(f"certainty    {describe_certainty(explanation)}")
+    if proof is not None:
+        formatting.print_list("violation", [printable(line) for line in (proof.note, *proof.lines())])
+    formatting.print_list("context", cluster_lines(history))
     formatting.print_list("led to it", history_lines(history))
     print(f"view         {page}")

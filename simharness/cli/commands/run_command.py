@@ -443,27 +443,30 @@ class _FileRun:
     def _wants_page(self) -> bool:
         if self._args.page is not None:
             return bool(self._args.page)
-        # A trial of a consistency check gets its text report from the run that draws the page.
+        # A trial of a consistency check and a workload get their text reports from the run that draws the page.
         is_trial = trial_of(self._scenario) is not None
-        return is_trial or self._dispatches <= _MAX_PAGE_DISPATCHES
+        is_workload = self._has_programs and bool(self._details.proofs)
+        return is_trial or is_workload or self._dispatches <= _MAX_PAGE_DISPATCHES
 
     @debugging(None)  # do not stop at the same breakpoints again
     def _write_page(self, replay: str) -> str:
-        """Rerun the scenario to draw its page. For programs, also print what led to the failure."""
+        """Rerun the scenario to draw its page. For programs and failed histories, also print what led to the failure."""
         from simharness.cli.view_files import write_failure_page  # noqa: PLC0415  # slow to import
         from simharness.report.html.run_page import history_of  # noqa: PLC0415  # as above
-        from simharness.report.story.failure_history import fault_lines, history_lines  # noqa: PLC0415  # as above
+        from simharness.report.story.failure_history import cluster_lines, fault_lines, history_lines  # noqa: PLC0415  # as above
         from simharness.report.story.run_report import RunReport, record_run  # noqa: PLC0415  # as above
 
         def rerun() -> RunReport:
             run_report, _ = from_recording(self._recording, lambda: record_run(self._scenario, self._kinds, replay))
-            if not self._has_programs:
+            if not (self._has_programs or self._details.proofs):
                 return run_report
             history = history_of(run_report, self._kinds)
             if history.trial:
                 print("\n".join(history.trial.lines(_TRIAL_ROWS)))
             else:
-                formatting.print_list("faults", fault_lines(history))
+                formatting.print_list("context", cluster_lines(history))
+                if not history.sections:
+                    formatting.print_list("faults", fault_lines(history))
                 formatting.print_list("led to it", history_lines(history))
             return run_report
 

@@ -1,18 +1,15 @@
-"""Lays out the bar charts of the run page: the states of hosts, and the operations of clients.
+"""Lays out the bar charts of the run page: the states of hosts.
 
 This module only computes positions, in pixels from the top left corner. `templates/charts.svg` turns
-them into markup. `lanes.py` shares the time axis and the colour palette.
+them into markup. `lanes.py` shares the time axis and the colour palette, and `cluster_chart.py` the bars.
 """
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from simharness.report.story.run_report import NOT_IN_TRACE, RunReport
+from simharness.report.story.run_report import RunReport
 from simharness.report.story.states import StateRow, StateSpan
-from simharness.report.story.timeline import TimeWindow
-from simharness.simulator.checks.histories.operations import EVENT, read_operations
-from simharness.simulator.scenario.checks import Event
 from simharness.support.units import NS_PER_MS, seconds
 
 RIGHT_MARGIN: Final = 40
@@ -21,7 +18,6 @@ _COLOURS: Final = ("#e3eef9", "#ffd27f", "#e8915b", "#a9c7a0", "#9b8fc4", "#7b87
 _MAX_TICKS: Final = 8
 _MAX_STATE_ROWS: Final = 60
 _MAX_LABEL_CHARS: Final = 30
-_MAX_CLIENT_CHARS: Final = 14
 
 # Sizes in pixels. A baseline is measured from the top of its row.
 _CHAR_WIDTH: Final = 6
@@ -31,13 +27,6 @@ _TOP_MARGIN: Final = 4
 _STATE_ROW_HEIGHT: Final = 20
 _STATE_BAR_HEIGHT: Final = 17
 _STATE_BASELINE: Final = 13
-_CLIENT_ROW_HEIGHT: Final = 26
-_CLIENT_BAR_HEIGHT: Final = 20
-_CLIENT_BASELINE: Final = 14
-_CLIENT_LABEL_WIDTH: Final = 110
-
-_VALID_OPERATION: Final = (("fill", "#e3eef9"), ("stroke", "#52606d"))
-_INVALID_OPERATION: Final = (("fill", "#ffd27f"), ("stroke", "#d55e00"), ("stroke-width", "2.5"))
 
 
 class TimeAxis(NamedTuple):
@@ -157,7 +146,7 @@ def state_chart(
                 x, length = axis.extent(span.start_ns, span.end_ns)
                 title = f"{row.label}: {span.value}, {seconds(span.start_ns)} to {seconds(span.end_ns)}"
                 paint = {"fill": colours[span.value]}
-                text = _text_if_it_fits(span.value, length, padding=10)
+                text = text_if_it_fits(span.value, length, padding=10)
                 bars.append(Bar(x, y, max(1, length), _STATE_BAR_HEIGHT, paint, title, text))
     failed_ns = None if run.first_failure is None else run.first_failure.at_ns
     return BarChart(
@@ -174,63 +163,11 @@ def state_chart(
     )
 
 
-def operation_chart(run: RunReport, window: TimeWindow, *, width: int) -> BarChart | None:
-    """Return a chart with a row of operations for each client, or None if the run has no operations.
-
-    If a check such as linearizability has failed, the chart highlights and zooms in on the operations
-    that the check cites. An unfinished operation is dashed, since its client does not know the outcome.
-
-    Raises:
-        ValueError: If the events of the operations are malformed.
-    """
-    events = run.trace.events
-    operations = [
-        each for each in read_operations((event.host, event.event) for event in events) if not each.is_refused
-    ]
-    if not operations:
-        return None
-    evidence: list[Event] = []
-    for failure in run.failures:
-        if not failure.steps:  # a failed step only cites its latest commands, which may be valid
-            evidence.extend(event for event in failure.evidence if event.kind == EVENT)
-    invalid = {event.number for event in evidence}
-    start_ns, end_ns = _span_around(evidence, window, run.end_ns)
-    clients = dict.fromkeys(operation.client for operation in operations)
-    row_y = {client: _TOP_MARGIN + _CLIENT_ROW_HEIGHT * index for index, client in enumerate(clients)}
-    axis = TimeAxis(start_ns, end_ns, _CLIENT_LABEL_WIDTH, width - RIGHT_MARGIN)
-    bars = []
-    for operation in operations:
-        began_ns = events[operation.start].at_ns
-        ended_ns = run.end_ns if operation.end is None else events[operation.end].at_ns
-        if began_ns <= end_ns and ended_ns >= start_ns:
-            x, length = axis.extent(began_ns, ended_ns)
-            paint = dict(_INVALID_OPERATION if operation.start in invalid else _VALID_OPERATION)
-            if operation.end is None:
-                paint["stroke-dasharray"] = "4 3"
-            title = f"{operation}, {seconds(began_ns)} to {'?' if operation.end is None else seconds(ended_ns)}"
-            _, _, without_client = str(operation).partition(": ")
-            text = _text_if_it_fits(without_client, length, padding=6)
-            bars.append(Bar(x, row_y[operation.client], max(2, length), _CLIENT_BAR_HEIGHT, paint, title, text))
-    return BarChart(
-        description=f"Operations of {len(clients)} clients",
-        axis=axis,
-        width=width,
-        bottom=_TOP_MARGIN + _CLIENT_ROW_HEIGHT * len(clients),
-        padding=4,
-        labels=[(y + _CLIENT_BASELINE, str(client)[:_MAX_CLIENT_CHARS]) for client, y in row_y.items()],
-        bars=bars,
-        has_marks=bool(invalid),
-    )
+def text_width(text: str) -> int:
+    """Return the approximate width of a bar's text, in pixels."""
+    return len(text) * _CHAR_WIDTH
 
 
-def _span_around(evidence: Sequence[Event], default: TimeWindow, run_end_ns: int) -> tuple[int, int]:
-    """Return the start and end of the evidence with a margin, or of `default` if there is no evidence."""
-    times = [event.at_ns for event in evidence if event.number != NOT_IN_TRACE]
-    if not times:
-        return default.start_ns, default.end_ns
-    margin_ns = (max(times) - min(times)) // 4 + 1
-    return max(0, min(times) - margin_ns), min(run_end_ns, max(times) + margin_ns)
-
-
-def _text_if_it_fits(text: str, width: int, *, padding: int) -> str:
-    return text if len(text) * _CHAR_WIDTH + padding <= width else ""
+def text_if_it_fits(text: str, width: int, *, padding: int) -> str:
+    """Return the text of a bar, or an empty string if the bar is too short."""
+    return text if text_width(text) + padding <= width else ""

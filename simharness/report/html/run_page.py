@@ -1,14 +1,15 @@
 """Builds the HTML page of a run, for `simharness view` and for the folder of a failure.
 
 This module gathers the parts and passes them to `templates/run.html`: the list of what led to the
-failure (`story/history_builder.py`), the sequence diagram or "picture" (`lanes.py`), and bar charts of
-host states and client operations (`charts.py`).
+failure (`story/history_builder.py`), the sequence diagram or "picture" (`lanes.py`), bar charts of
+host states (`charts.py`), and the timeline of operations and faults (`cluster_chart.py`).
 """
 
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from simharness.report.html.charts import BarChart, Palette, TimeAxis, operation_chart, state_chart
+from simharness.report.html.charts import BarChart, Palette, TimeAxis, state_chart
+from simharness.report.html.cluster_chart import cluster_chart
 from simharness.report.html.lanes import window_picture, zoomable_picture
 from simharness.report.html.templating import render
 from simharness.report.story import causes
@@ -76,7 +77,12 @@ def draw_run(
 
 
 def _default_span(timeline: Timeline) -> tuple[int, int] | None:
-    """Return the span of a consistency check's requests, or else the span from the first fault to the failure."""
+    """Return the span of a proof or of a consistency check's requests, or else from the first fault to the failure."""
+    failure = timeline.run.first_failure
+    if failure is not None and failure.proof is not None and failure.proof.operations:
+        instants_ns = failure.proof.instants_ns
+        margin_ns = (instants_ns[-1] - instants_ns[0]) // 4 + 1
+        return max(0, instants_ns[0] - margin_ns), min(instants_ns[-1] + margin_ns, timeline.run.end_ns)
     trial = trial_report(timeline.run)
     if trial is None or not trial.rows:
         return timeline.fault_to_failure()
@@ -130,10 +136,12 @@ def render_page(
         name: state_chart(run, field_rows[name], palette, width=_WIDTH, description=f"{name} of each peer")
         for name in _choose_fields([*field_rows], fields)
     }
-    operations = None
+    opening_chart = None
+    whole_chart = None
     operations_error = ""
     try:
-        operations = operation_chart(run, window, width=_WIDTH)
+        opening_chart = cluster_chart(run, *(span or (window.start_ns, window.end_ns)), width=_WIDTH)
+        whole_chart = cluster_chart(run, 0, run.end_ns, width=_WIDTH)
     except ValueError as error:
         operations_error = str(error)
     curve_axis = None  # for the curve that shows when the failure became certain
@@ -156,7 +164,8 @@ def render_page(
         influence_count=len(timeline.influences),
         picture=picture,
         opening_span=span,
-        operations=operations,
+        cluster_chart=opening_chart,
+        whole_cluster_chart=whole_chart,
         operations_error=operations_error,
         beliefs=beliefs,
         field_charts=field_charts,

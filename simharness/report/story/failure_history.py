@@ -44,6 +44,16 @@ class HistoryRow(NamedTuple):
     """The application's line that has sent a request, if that is known."""
 
 
+class Section(NamedTuple):
+    """Rows about one subject, such as the changes of leader."""
+
+    title: str
+    rows: Sequence[HistoryRow]
+    """In chronological order."""
+    is_sample: bool = False
+    """Whether the title says that rows are missing. A brief report gives each such row one line."""
+
+
 class History(NamedTuple):
     """The events that led to a failure."""
 
@@ -53,6 +63,8 @@ class History(NamedTuple):
     """How many requests, messages, events and faults up to the failure have no row."""
     trial: TrialReport | None = None
     """Replaces the rows if the run belongs to `check_consistency`, which has its own report."""
+    sections: Sequence[Section] = ()
+    """For a cluster or a failed history: the faults, the leaders and the log lines. They precede the rows."""
 
     @property
     def note(self) -> str:
@@ -71,6 +83,38 @@ def history_lines(history: History, *, is_brief: bool = False) -> list[str]:
 def fault_lines(history: History, *, is_brief: bool = False) -> list[str]:
     """Return the faults among the rows, for a terminal."""
     return _format_rows([row for row in history.rows if row.style == "fault"], is_brief=is_brief)
+
+
+def section_lines(section: Section, room: int | None = None) -> list[str]:
+    """Return the title and the rows of a section. With `room`, drop the least relevant rows to fit that many lines."""
+    ranked = sorted(section.rows, key=lambda row: row.rank)
+    if room is None:
+        return _section_lines(section, ranked, is_brief=False)
+    del ranked[room:]
+    while len(ranked) > 1 and height(_section_lines(section, ranked, is_brief=True)) > room:
+        ranked.pop()
+    return _section_lines(section, ranked, is_brief=True)
+
+
+def _section_lines(section: Section, rows: Sequence[HistoryRow], *, is_brief: bool) -> list[str]:
+    lines = [f"{section.title}:" if section.rows else f"{section.title}: none"]
+    width = (_BRIEF_LINE_CHARS if is_brief else _MAX_LINE_CHARS) + len(_INDENT)
+    time_width = max((len(seconds(row.at_ns)) for row in rows), default=0)
+    for row in sorted(rows):
+        time = f"{_INDENT}{seconds(row.at_ns):>{time_width}}  "
+        line = time + printable(f"{row.where}: {row.text}")
+        if section.is_sample:
+            lines.append(cut(line, width, head=width))
+        else:
+            lines += wrap(line, width, subsequent_indent=" " * len(time) + _INDENT, break_on_hyphens=False)
+    if len(rows) < len(section.rows) and not section.is_sample:
+        lines.append(f"{_INDENT}(and {len(section.rows) - len(rows)} more)")
+    return lines
+
+
+def cluster_lines(history: History) -> list[str]:
+    """Return all sections in full."""
+    return [line for section in history.sections for line in section_lines(section)]
 
 
 def most_relevant(history: History, room: int) -> History:

@@ -31,6 +31,8 @@ class FaultSpan(NamedTuple):
     peer: str | None
     start_ns: int
     end_ns: int
+    targets: tuple[str, ...] = ()
+    """The peers that it hits most: its `peer`, the smaller side of a cut, or the common ends of its links."""
 
 
 def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
@@ -50,12 +52,23 @@ def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
             fault_end_ns = end_ns
         else:
             fault_end_ns = mutation.at_ns + duration_ns
-        label = fault_label(msgspec.to_builtins(mutation))
-        span = FaultSpan(label, getattr(mutation, "peer", None), mutation.at_ns, min(fault_end_ns, end_ns))
+        fields = msgspec.to_builtins(mutation)
+        fault_end_ns = min(fault_end_ns, end_ns)
+        span = FaultSpan(fault_label(fields), fields.get("peer"), mutation.at_ns, fault_end_ns, _targets(fields))
         if isinstance(mutation, ProcessSignal):
             span = _extend_to_exit(span, applied, trace, end_ns)
         faults.append(span)
     return faults
+
+
+def _targets(mutation: Mapping[str, Any]) -> tuple[str, ...]:
+    if "peer" in mutation:
+        return (mutation["peer"],)
+    if "peers_a" in mutation:
+        return tuple(min(mutation["peers_a"], mutation["peers_b"], key=len))
+    links = [(link["from"], link["to"]) for link in mutation.get("links", ())]
+    link_ends = dict.fromkeys(peer for link in links for peer in link)
+    return tuple([peer for peer in link_ends if all(peer in link for link in links)])
 
 
 def _extend_to_exit(signal: FaultSpan, applied: Sequence[Mutation], trace: Trace, end_ns: int) -> FaultSpan:

@@ -21,7 +21,8 @@ from heapq import nsmallest
 from itertools import islice
 from typing import Final
 
-from simharness.report.story.failure_history import History, HistoryRow
+from simharness.report.story.cluster import cluster_sections, members_of
+from simharness.report.story.failure_history import History, HistoryRow, Section
 from simharness.report.story.fault_spans import CRASH_LABELS, FaultSpan, faults_of
 from simharness.report.story.half_open import half_open_connections
 from simharness.report.story.influences import Influence
@@ -40,7 +41,7 @@ from simharness.report.story.timeline import Timeline, distance_ns
 from simharness.report.story.trial_report import trial_report
 from simharness.search.program_report import is_short_stall, short_stalls
 from simharness.simulator.engine.call_trace import Message, requests_of
-from simharness.simulator.engine.records import ENGINE_EVENTS
+from simharness.simulator.engine.records import ENGINE_EVENTS, OPERATION
 from simharness.simulator.process_formats.interactions import INTERACTION, interaction_of
 from simharness.simulator.process_formats.program_events import FAULT_EFFECTS, PROCESS_KINDS, PROGRAM_STALLED
 from simharness.simulator.process_formats.service_test import is_test_event
@@ -70,6 +71,9 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
     run = timeline.run
     if trial := trial_report(run):
         return History(trial=trial)
+    sections = _sections(timeline, samples, failure)
+    if failure.proof is not None and failure.proof.operations:
+        return History(sections=sections)  # the proof replaces the requests and messages
     failed_ns = run.end_ns if failure.at_ns is None else failure.at_ns
     cited = [event for event in failure.first_evidence if event.number != NOT_IN_TRACE]
     requests = [request for request in requests_of(run.messages) if request.sent_at_ns <= failed_ns]
@@ -95,7 +99,33 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
     named_rows = [_rename_peers(row, names) for row in sorted(rows)]
     total_count = len(requests) + _count_records(timeline, failed_ns)
     listed_count = sum(row.records for row in named_rows if row.at_ns <= failed_ns)
-    return History(named_rows, left_out=total_count - listed_count)
+    return History(named_rows, left_out=total_count - listed_count, sections=sections)
+
+
+def _sections(timeline: Timeline, samples: SampledStates, failure: FailedCheck) -> list[Section]:
+    """Return the sections of a cluster or a failed history. Other failures have none."""
+    run = timeline.run
+    members = members_of(run)
+    if failure.proof is None and not members:
+        return []
+    end_ns = failure.decisive_times_ns(run.end_ns)[-1]
+    effects = [*_fault_effect_rows(run, end_ns), *_restart_rows(samples, end_ns)]
+    sections = cluster_sections(run, failure, _faults(run, end_ns), effects)
+    if not members and (event_rows := _host_event_rows(timeline)):
+        sections.append(Section("events that may matter (a guess; the run page has all)", event_rows, is_sample=True))
+    return sections
+
+
+def _host_event_rows(timeline: Timeline) -> list[HistoryRow]:
+    """Return the influences that hosts have recorded themselves, such as elections. They stand in for log lines."""
+    rows = []
+    for rank, influence in enumerate(timeline.influences):
+        record = influence.record
+        if isinstance(record, Event) and record.kind != OPERATION and not _is_fault_effect(record):
+            rows.append(_influence_row(timeline, influence)._replace(rank=rank))
+        if len(rows) == LISTED_INFLUENCES:
+            break
+    return sorted(rows)
 
 
 def _choose_influences(timeline: Timeline, failed_ns: int, *, has_requests: bool) -> list[Influence]:

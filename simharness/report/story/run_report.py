@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 from simharness.report.story.record_text import is_command, limit_length
 from simharness.search.program_report import failure_title, program_report
 from simharness.simulator.checks.claims import claim_of, explanation_of, forbids_program_failures, steps_of
+from simharness.simulator.checks.histories.proof import Proof, proof_of
 from simharness.simulator.engine.call_trace import (
     CallTrace,
     HostCall,
@@ -54,6 +55,14 @@ class FailedCheck(NamedTuple):
     """Further lines about a failed program, or from an assertion that provides its own explanation."""
     is_explained: bool = False
     """Whether `claim` and `report` make the fields of the evidence redundant."""
+    proof: Proof | None = None
+    """Set if a history has failed, in a check or in a workload."""
+
+    def decisive_times_ns(self, end_ns: int) -> list[int]:
+        """Return the times of the proof in ascending order, or else only the time of the failure, or else `end_ns`."""
+        if self.proof is not None and self.proof.operations:
+            return self.proof.instants_ns
+        return [end_ns if self.at_ns is None else self.at_ns]
 
     @property
     def first_evidence(self) -> Sequence[Event]:
@@ -139,6 +148,8 @@ def failed_check(verdict: Verdict, events: Sequence[Event]) -> FailedCheck:
     failed = FailedCheck(verdict.name, claim_of(verdict), at_ns, evidence, verdict.note or "", steps)
     if lines := explanation_of(verdict):
         return failed._replace(claim=lines[0], note="", report=lines[1:], is_explained=True)
+    if proof := proof_of(verdict, events):
+        return failed._replace(claim=proof.note, report=proof.lines(), proof=proof)
     if forbids_program_failures(verdict.parameters) and evidence and (title := failure_title(evidence[0].event)):
         # The threads of a consistency check are idle at the end, so the brief report is enough.
         is_trial = any(event.kind == CHECK_BEGAN for event in events)

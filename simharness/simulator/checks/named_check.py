@@ -25,7 +25,7 @@ from simharness.support.process_state import side_effects_limited
 from simharness.support.run_context.checker_results import CheckerResults, mark_read
 from simharness.support.safe_repr import describe_exception, shown
 
-_MAX_EVIDENCE = 32
+MAX_EVIDENCE = 32
 
 
 class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None):
@@ -139,7 +139,7 @@ class _FunctionChecker(Checker):
             return
         checked, violations = self._assertion.result(Trace(self._scenario, self._shared.events or []))
         if violations:
-            evidence = [EvidenceRef(event.at_ns, "", event.number) for event in violations[:_MAX_EVIDENCE]]
+            evidence = [EvidenceRef(event.at_ns, "", event.number) for event in violations[:MAX_EVIDENCE]]
             self.conclude("Fail", *evidence)
         else:
             self.conclude("Pass" if checked and not cut else "Inconclusive")

@@ -8,8 +8,9 @@ runs the test many times with different seeds and faults, and each run is an *ex
 The `services` package implements all this. Field and event names here are part of the file formats.
 """
 
+from collections.abc import Mapping
 from enum import StrEnum
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -137,6 +138,12 @@ def is_test_event(kind: str) -> bool:
         STATE_COMPARED,
         INTERACTION,
     )
+
+
+def is_error_of_workload(event: Mapping[str, Any], violation: Mapping[str, Any]) -> bool:
+    """Tell whether an event is the error with which a `WorkloadFailed` event has ended the test function."""
+    first_line, _, _ = violation["note"].partition("\n")
+    return "ended_test" in event and str(event.get("error")).startswith(f"AssertionError: {first_line}")
 
 
 class VisitedLine(msgspec.Struct, kw_only=True):

@@ -21,6 +21,8 @@ from simharness.support.run_context.checker_results import must_be_read
 
 MAX_STEPS: Final = 300_000
 """The default step budget for each key, which takes about a second."""
+NOT_LINEARIZABLE: Final = "not linearizable: no valid order explains these operations"
+NOT_SEQUENTIALLY_CONSISTENT: Final = "not sequentially consistent: no valid order explains these operations"
 _FIRST_ROUND_STEPS: Final = 2_000
 _GROWTH_PER_ROUND: Final = 4
 
@@ -49,7 +51,7 @@ def is_linearizable(
         >>> write = sim.checks.Operation(client="a", call="write", argument=1, start=0, end=1)
         >>> stale = sim.checks.Operation(client="b", call="read", result=None, start=2, end=3)
         >>> print(sim.checks.is_linearizable([write, stale]))
-        Fail: no valid order explains these operations
+        Fail: not linearizable: no valid order explains these operations
           a: write(1) -> None  [0 to 1]
           b: read() -> None  [2 to 3]
     """
@@ -129,7 +131,7 @@ def _judge(searches: Sequence[Search], max_steps: int, *, by_client: bool) -> Ju
             if not has_order:
                 minimiser = _Minimiser(search, steps_to_fail=budget - search.steps_left, max_steps=max_steps)
                 operations = minimiser.minimise(by_client=by_client)
-                return Judgement("Fail", "no valid order explains these operations", operations)
+                return Judgement("Fail", NOT_SEQUENTIALLY_CONSISTENT if by_client else NOT_LINEARIZABLE, operations)
     if undecided:
         note = f"{max_steps} steps neither found nor ruled out an order of {len(undecided[0].operations)} operations"
         return Judgement("Inconclusive", f"{note}. Raise max_steps, or use more keys or fewer clients")

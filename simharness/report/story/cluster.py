@@ -1,0 +1,138 @@
+"""Work out what happened to the members of a cluster before a failure: faults, changes of leader and log lines.
+
+A *member* is a server of a service test whose replicas talk to each other, or that runs a workload or
+names a leader. The leader is known only from `LeaderNamed` events. The report does not guess it.
+
+A property whose history fails has no members, but its faults are listed in the same way.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import Final, NamedTuple
+
+from simharness.report.story.failure_history import HistoryRow, Section
+from simharness.report.story.fault_spans import FaultSpan
+from simharness.report.story.run_report import FailedCheck, RunReport
+from simharness.report.story.server_logs import telling_lines
+from simharness.report.story.timeline import distance_ns
+from simharness.simulator.checks.histories.operations import EVENT
+from simharness.simulator.process_formats.service_test import LEADER_NAMED, TEST_BEGAN, TEST_PEER
+from simharness.simulator.scenario.checks import Event
+from simharness.support.units import seconds
+
+_MAX_LOG_LINES: Final = 30
+_BEFORE_EFFECTS: Final = -3
+"""The `HistoryRow.order` of a fault."""
+_LEADERS: Final = "leaders, when the test noticed them"
+_LOGS: Final = "log lines that may matter (a guess; `simharness run FILE --output` prints all)"
+
+
+class Leadership(NamedTuple):
+    """A time in which the test took one member for the leader."""
+
+    member: str
+    start_ns: int
+    end_ns: int
+
+
+def members_of(run: RunReport) -> list[str]:
+    """Return the members of the run's cluster, or nothing if it has no cluster."""
+    test = run.trace.scenario.test
+    if test is None:
+        return []
+    service_of = test.service_by_peer()
+    has_history_or_leader = any(
+        event.host == TEST_PEER and event.kind in (EVENT, LEADER_NAMED) for event in run.trace.events
+    )
+    replicas_talk = any(
+        message.source != message.target and service_of.get(message.source, "") == service_of.get(message.target)
+        for message in run.messages
+    )
+    return list(service_of) if has_history_or_leader or replicas_talk else []
+
+
+def leaderships(run: RunReport) -> list[Leadership]:
+    """Return the leaders in order. Each lasts until the test notices the next one."""
+    changes: list[Event] = []
+    for event in run.trace.of_kind(LEADER_NAMED):
+        # Each `world.faults` block names its first leader again.
+        if not changes or changes[-1].event["leader"] != event.event["leader"]:
+            changes.append(event)
+    ends_ns = [*(event.at_ns for event in changes[1:]), run.end_ns]
+    return [
+        Leadership(event.event["leader"], event.at_ns, end_ns) for event, end_ns in zip(changes, ends_ns, strict=False)
+    ]
+
+
+def _with_role(run: RunReport, leaders: Sequence[Leadership], peer: str, at_ns: int) -> str:
+    """Return a peer's name with its role at a time, if that is known."""
+    leader = next((each.member for each in reversed(leaders) if each.start_ns <= at_ns), None)
+    test = run.trace.scenario.test
+    if leader is None or test is None:
+        return peer
+    if peer == leader:
+        return f"{peer} (leader)"
+    # A peer of another service, such as a sentinel or a proxy, is not a follower.
+    service_of = test.service_by_peer()
+    can_lead = any(service_of.get(peer) == service_of.get(each.member) for each in leaders)
+    return f"{peer} (follower)" if can_lead else peer
+
+
+def cluster_sections(
+    run: RunReport, failure: FailedCheck, faults: Sequence[FaultSpan], effects: Iterable[HistoryRow]
+) -> list[Section]:
+    """Return the faults, the leaders and the log lines up to the failure. The rows nearest to the proof rank first.
+
+    Args:
+        run: The run.
+        failure: Its first failure.
+        faults: The faults of the run.
+        effects: The rows that say what the faults have hit, or what a restart has lost.
+    """
+    proof_ns = failure.decisive_times_ns(run.end_ns)
+    end_ns = proof_ns[-1]
+    faults = [fault for fault in faults if fault.start_ns <= end_ns]
+    leaders = leaderships(run)
+
+    def distance_from_proof(start_ns: int, stop_ns: int) -> int:
+        return min(distance_ns(at_ns, start_ns, stop_ns) for at_ns in proof_ns)
+
+    fault_rows = [row._replace(rank=distance_from_proof(row.at_ns, row.at_ns)) for row in effects]
+    for fault in faults:
+        targets = ", ".join(_with_role(run, leaders, peer, fault.start_ns) for peer in fault.targets)
+        text = f"{fault.label}, until {seconds(fault.end_ns)}"
+        rank = distance_from_proof(fault.start_ns, fault.end_ns)
+        fault_rows.append(HistoryRow(fault.start_ns, _BEFORE_EFFECTS, targets or "network", text, "fault", rank=rank))
+
+    leader_rows = []
+    for index, leader in enumerate(leaders):
+        text = f"replaces {leaders[index - 1].member}" if index else "is the leader"
+        rank = distance_from_proof(leader.start_ns, leader.end_ns)
+        leader_rows.append(HistoryRow(leader.start_ns, index, leader.member, text, rank=rank))
+    # The test notices a leader late, so the first change after the proof may have happened during it.
+    known_count = sum(leader.start_ns <= end_ns for leader in leaders)
+    leader_rows = leader_rows[: known_count + 1]
+
+    instants_ns = [*proof_ns, *(leader.start_ns for leader in leaders[1:])]
+    instants_ns += [at_ns for fault in faults for at_ns in (fault.start_ns, fault.end_ns)]
+    log_rows = _log_rows(run, sorted(instants_ns), end_ns)
+
+    sections = [Section("faults", sorted(fault_rows))]
+    if leader_rows:
+        sections.append(Section(_LEADERS, leader_rows))
+    if log_rows:
+        sections.append(Section(_LOGS, sorted(log_rows), is_sample=True))
+    return sections
+
+
+def _log_rows(run: RunReport, instants_ns: Sequence[int], end_ns: int) -> list[HistoryRow]:
+    """Return lines from the first instant until `end_ns`. Without an earlier instant, begin with the test."""
+    start_ns = instants_ns[0]
+    if start_ns == end_ns:
+        start_ns = next((event.at_ns for event in run.trace.of_kind(TEST_BEGAN)), 0)
+    members = members_of(run)
+    events = [event for event in run.trace.events if event.host in members and start_ns <= event.at_ns <= end_ns]
+    lines = telling_lines(events, instants_ns)[:_MAX_LOG_LINES]
+    return [
+        HistoryRow(line.event.at_ns, line.event.number, str(line.event.host), line.text, rank=rank)
+        for rank, line in enumerate(lines)
+    ]

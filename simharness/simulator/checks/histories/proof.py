@@ -1,0 +1,138 @@
+"""Find the operations that prove a violation among the events of a run, and put them into words.
+
+A proof has one of two sources. The checks `linearizable` and `sequentially_consistent` cite the events
+of its operations in their verdict. A workload names them in a `WorkloadFailed` event, and then fails its test.
+"""
+
+from collections.abc import Mapping, Sequence
+from itertools import zip_longest
+from typing import Any, Final, NamedTuple
+
+from msgspec.structs import replace
+
+from simharness.simulator.checks.histories.linearizability import NOT_LINEARIZABLE, NOT_SEQUENTIALLY_CONSISTENT
+from simharness.simulator.checks.histories.operations import EVENT, INVOKE, Operation, frozen, read_operations
+from simharness.simulator.checks.named_check import MAX_EVIDENCE
+from simharness.simulator.process_formats.service_test import WORKLOAD_FAILED, is_error_of_workload
+from simharness.simulator.scenario.assertions import Verdict
+from simharness.simulator.scenario.checks import Event
+from simharness.support.units import seconds
+
+NOTE_OF_CHECK: Final = {"linearizable": NOT_LINEARIZABLE, "sequentially_consistent": NOT_SEQUENTIALLY_CONSISTENT}
+_MAX_TEXT_CHARS: Final = 240
+
+
+class RecordedOperation(NamedTuple):
+    """An operation, with the events that record it."""
+
+    operation: Operation
+    invocation: Event
+    completion: Event | None
+    """None if the client was still waiting when it crashed, or when the run ended."""
+
+    @property
+    def times(self) -> str:
+        """When the client began the operation, and when it got the reply or gave up."""
+        end = "?" if self.completion is None else seconds(self.completion.at_ns)
+        return f"{seconds(self.invocation.at_ns)} to {end}"
+
+    def is_among(self, event_numbers: Sequence[int]) -> bool:
+        """Tell whether one of its events has one of these numbers."""
+        return any(event is not None and event.number in event_numbers for event in (self.invocation, self.completion))
+
+    def __str__(self) -> str:
+        """Return the call with its result or error. A long text loses its middle."""
+        operation = self.operation
+        if operation.argument is not None and operation.result is None:  # a write returns nothing
+            operation = replace(operation, result="ok")
+        text = str(operation)
+        if self.completion is not None and (error := self.completion.event.get("error")):
+            text += f" ({error})"
+        if len(text) <= _MAX_TEXT_CHARS:
+            return text
+        half = _MAX_TEXT_CHARS // 2
+        return f"{text[:half]}...{text[-half:]}"
+
+
+class Proof(NamedTuple):
+    """A violation, with the few operations that show it."""
+
+    note: str
+    """The violation, in one sentence."""
+    operations: Sequence[RecordedOperation]
+    """A user's own workload may name none."""
+    reasons: Sequence[str] = ()
+    """For a cycle, why each operation must precede the next one, and the last operation the first."""
+    is_partial: bool = False
+    """Whether the verdict may have had no room for all operations."""
+
+    @property
+    def instants_ns(self) -> list[int]:
+        """The times at which the operations began and ended, in ascending order."""
+        events = [event for recorded in self.operations for event in (recorded.invocation, recorded.completion)]
+        return sorted(event.at_ns for event in events if event is not None)
+
+    def lines(self) -> list[str]:
+        """Return a title and the numbered operations, or nothing if there are no operations."""
+        if not self.operations:
+            return []
+        lines = ["proof:"]
+        times_width = max(len(recorded.times) for recorded in self.operations)
+        for number, (recorded, reason) in enumerate(zip_longest(self.operations, self.reasons), 1):
+            lines.append(f"  {number}. {recorded.times:<{times_width}}  {recorded}")
+            if reason:
+                next_number = number % len(self.operations) + 1
+                lines.append(f"       before {next_number}: {reason}")
+        if self.is_partial:
+            lines.append(f"  (there may be more operations: a verdict cites at most {MAX_EVIDENCE} events)")
+        return lines
+
+
+def recorded_operations(events: Sequence[Event]) -> list[RecordedOperation]:
+    """Return the operations of a run, in the order in which they began.
+
+    Raises:
+        ValueError: If their events are malformed.
+    """
+    events = [event for event in events if event.kind == EVENT]
+    operations = read_operations((event.host, event.event) for event in events)
+    # An operation with an unknown outcome has no `end`, but the event in which its client gave up has the error.
+    latest_starts: dict[tuple[Any, Any], int] = {}
+    completions: dict[int, Event] = {}
+    for position, event in enumerate(events):
+        identity = (event.event.get("client") or event.host, frozen(event.event.get("id")))
+        if event.event["type"] == INVOKE:
+            latest_starts[identity] = position
+        else:
+            completions[latest_starts[identity]] = event
+    return [RecordedOperation(each, events[each.start], completions.get(each.start)) for each in operations]
+
+
+def proof_of(verdict: Verdict, events: Sequence[Event]) -> Proof | None:
+    """Return the proof of a verdict, or None if it is not a Fail of a history.
+
+    Args:
+        verdict: Any verdict of the run.
+        events: At least the run's `Operation`, `WorkloadFailed` and `ProgramFailed` events.
+    """
+    if verdict.outcome != "Fail":
+        return None
+    references = [item.event_or_snapshot_ref.partition(":")[2] for item in verdict.evidence]  # events.ndjson:<number>
+    cited = [int(number) for number in references if number]
+    if verdict.kind in NOTE_OF_CHECK:
+        operations = [recorded for recorded in recorded_operations(events) if recorded.is_among(cited)]
+        return Proof(NOTE_OF_CHECK[verdict.kind], operations, is_partial=len(cited) == MAX_EVIDENCE)
+
+    violation = None
+    for event in events:
+        if event.kind == WORKLOAD_FAILED:
+            violation = event.event
+        elif violation and event.number in cited and is_error_of_workload(event.event, violation):
+            return _proof_of_workload(violation, events) if event.at_ns == verdict.failed_at_ns else None
+    return None
+
+
+def _proof_of_workload(violation: Mapping[str, Any], events: Sequence[Event]) -> Proof:
+    operation_by_id = {recorded.invocation.event["id"]: recorded for recorded in recorded_operations(events)}
+    operations = [operation_by_id[operation_id] for operation_id in violation["operations"]]
+    return Proof(violation["note"], operations, violation["reasons"])
