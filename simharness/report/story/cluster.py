@@ -16,7 +16,6 @@ from simharness.report.story.server_logs import telling_lines
 from simharness.report.story.timeline import distance_ns
 from simharness.simulator.checks.histories.operations import EVENT
 from simharness.simulator.process_formats.service_test import LEADER_NAMED, TEST_BEGAN, TEST_PEER
-from simharness.simulator.scenario.checks import Event
 from simharness.support.units import seconds
 
 _MAX_LOG_LINES: Final = 30
@@ -52,15 +51,15 @@ def members_of(run: RunReport) -> list[str]:
 
 def leaderships(run: RunReport) -> list[Leadership]:
     """Return the leaders in order. Each lasts until the test notices the next one."""
-    changes: list[Event] = []
+    leaders: list[Leadership] = []
     for event in run.trace.of_kind(LEADER_NAMED):
-        # Each `world.faults` block names its first leader again.
-        if not changes or changes[-1].event["leader"] != event.event["leader"]:
-            changes.append(event)
-    ends_ns = [*(event.at_ns for event in changes[1:]), run.end_ns]
-    return [
-        Leadership(event.event["leader"], event.at_ns, end_ns) for event, end_ns in zip(changes, ends_ns, strict=False)
-    ]
+        member = event.event["leader"]
+        if leaders and leaders[-1].member == member:
+            continue  # each `world.faults` block names its first leader again
+        if leaders:
+            leaders[-1] = leaders[-1]._replace(end_ns=event.at_ns)
+        leaders.append(Leadership(member, event.at_ns, run.end_ns))
+    return leaders
 
 
 def _with_role(run: RunReport, leaders: Sequence[Leadership], peer: str, at_ns: int) -> str:

@@ -2,8 +2,8 @@
 
 An *instant* is a time that matters: the start or end of a fault or of an operation of the proof, or a
 change of leader. Each line belongs to the nearest instant. It scores for words about elections,
-errors and recovery. The best line of each member at each instant is chosen first, then the second
-best, and so on. So a member that logs a hundred lines at one election cannot hide the others.
+errors and recovery. It loses a point for each better line of the same member at the same instant, so
+a member that logs a hundred lines at one election cannot hide the others.
 """
 
 import json
@@ -27,8 +27,8 @@ _TOPICS: Final = (
     r"became|elect\w*|leading|following|looking|promot\w*|failover|step\w* down",
     r"term|epoch|commit\w*|index",
     r"warn\w*|error|fatal|panic|exception|fail\w*|corrupt\w*|ended",
-    r"lost|timed out|too long|disconnect\w*|[so]?down",
-    r"restart\w*|recover\w*|restor\w*|replay\w*|truncat\w*|discard\w*|\w*sync\w*",
+    r"lost|timed out|too long|disconnect\w*",
+    r"restart\w*|recover\w*|restor\w*|replay\w*|truncat\w*|discard\w*|f?sync|synchroniz\w*",
 )
 # A word beside a dot or a slash is part of a name, as in `quorum.Leader`.
 _TOPIC_PATTERNS: Final = tuple(re.compile(rf"(?<![\w./])(?:{topic})(?!\w|[./]\w)", re.IGNORECASE) for topic in _TOPICS)
@@ -37,6 +37,8 @@ _PREFIXES: Final = (
     re.compile(r".{0,100}?[\]\s](?=(?:DEBUG|INFO|WARN|WARNING|ERROR|FATAL)\b)"),
 )
 """Match the server's own clock, and the name of the thread before the level."""
+_PACKAGE: Final = re.compile(r"\b(?:[a-z]+\.){3,}(?=[A-Z])")
+"""Matches the long package of a Java logger."""
 _NUMBER: Final = re.compile(r"\w*\d\w*")
 _JSON_NOISE: Final = ("ts", "time", "timestamp", "caller")
 
@@ -62,6 +64,7 @@ def telling_lines(events: Sequence[Event], instants_ns: Sequence[int]) -> list[L
         if text := _message(event):
             group = groups.setdefault((event.host, _nearest(instants_ns, event.at_ns)), {})
             score = sum(pattern.search(text) is not None for pattern in _TOPIC_PATTERNS)
+            text = _PACKAGE.sub("", text)  # after scoring, since a logger named `Leader` is not news
             # Lines that differ only in numbers are repeats.
             group.setdefault(_NUMBER.sub("", text), LogLine(event, text, score))
 
@@ -76,7 +79,7 @@ def telling_lines(events: Sequence[Event], instants_ns: Sequence[int]) -> list[L
 
 
 def _priority(placed: tuple[int, LogLine]) -> tuple[int, int]:
-    """Each topic makes up for one place in the line's group."""
+    """Return the sort key of a line that follows `place` better lines in its group."""
     place, line = placed
     return place - line.score, place
 
