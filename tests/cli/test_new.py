@@ -31,7 +31,7 @@ def test_the_project_finds_its_bug_and_passes_without_it(simharness: Terminal) -
 
     found = run("pytest", "-q", "--hypothesis-seed=1")
     assert found.returncode == 1, found.stdout + found.stderr
-    assert "linearizable() is Fail" in found.stdout
+    assert "not linearizable: " in found.stdout
     assert "FAILED scenarios/power_cut.toml" in found.stdout
     assert run("simharness", "run", "scenarios/power_cut.toml").returncode == 1
 

@@ -252,6 +252,6 @@ def test_faults_of_one_direction_and_of_one_kind_of_message_are_labelled() -> No
         for at, fault in enumerate(faults)
     ]
     assert faults_of(Trace(scenario, lines), 10) == [
-        FaultSpan("one way cut: a to b, c", None, 0, 2),
+        FaultSpan("one way cut: a to b, c", None, 0, 2, ("a",)),
         FaultSpan("message loss: Vote", None, 1, 4),
     ]

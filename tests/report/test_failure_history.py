@@ -48,7 +48,7 @@ def test_rare_events_are_listed_among_many_later_ones() -> None:
         end_ns=len(lines),
         replay="",
     )
-    rows, left_out, _ = failure_history(Timeline(view), SampledStates([], {}, 0), view.failures[0])
+    rows, left_out, *_ = failure_history(Timeline(view), SampledStates([], {}, 0), view.failures[0])
     assert [row.text for row in rows[:2]] == ["Elected term=1", "Elected term=2"]
     assert left_out == len(said) - len(rows) > 0
 

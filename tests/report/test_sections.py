@@ -66,16 +66,16 @@ def operations_section(*fields: dict[str, object]) -> str:
     events = [Event(at, at, "a", "Operation", {"kind": "Operation"} | event) for at, event in enumerate(fields)]
     timeline = Timeline(RunReport(Trace(scenario, events), (), (), {}, [FailedCheck("a0", "", 0, events[:1])], 10, ""))
     page = render_page(timeline, timeline.around(None, None), SampledStates([], {}, 10), {})
-    return page.partition("Client operations")[2]
+    return page.partition("<h2>Timeline")[2]
 
 
 def test_operations_are_bars() -> None:
     """One that the evidence names is marked, and one without an end is dashed. Malformed events give a sentence."""
     invoke = {"type": "invoke", "call": "<write>", "argument": 1}
     section = operations_section(invoke | {"id": 1}, invoke | {"id": 2}, {"type": "ok", "id": 1})
-    assert "Marked: operations whose results fit no order." in section
-    marked, unfinished = re.findall(r"<rect .*?/>", section)
-    assert ('stroke="#d55e00"' in marked, "dasharray" in marked) == (True, False)
-    assert ('stroke="#d55e00"' in unfinished, "dasharray" in unfinished) == (False, True)
+    assert "marks the operations that prove the failure" in section
+    marked, unfinished = re.findall(r"<rect [^>]*stroke=.*?/>", section.partition("The whole run")[0])
+    assert ('stroke="#c0001a"' in marked, "dasharray" in marked) == (True, False)
+    assert ('stroke="#c0001a"' in unfinished, "dasharray" in unfinished) == (False, True)
     assert "&lt;write&gt;" in section
     assert "ends, but it has not started" in operations_section({"type": "ok", "id": 1})

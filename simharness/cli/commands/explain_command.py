@@ -60,13 +60,13 @@ def run(args: argparse.Namespace) -> int:
     proof = None if run_report.first_failure is None else run_report.first_failure.proof
     page = printable(str(out))
     if args.json:
-        formatting.print_json(_as_json(explanation, history, page))
+        formatting.print_json(_as_json(explanation, proof, history, page))
     else:
         _print_explanation(explanation, proof, history, page)
     return PASSED
 
 
-def _as_json(explanation: Explanation, history: History, page: str) -> dict[str, object]:
+def _as_json(explanation: Explanation, proof: Proof | None, history: History, page: str) -> dict[str, object]:
     rows = sorted([*history.rows, *(row for section in history.sections for row in section.rows)])
     return {
         "failure": str(explanation.failure.signature),
@@ -76,6 +76,7 @@ def _as_json(explanation: Explanation, history: History, page: str) -> dict[str,
         "failing": explanation.failing,
         "certain_ns": explanation.certain_ns,
         "over_time": [{"at_ns": at_ns, "failing": failing} for at_ns, failing in explanation.over_time],
+        "proof": [] if proof is None else [str(recorded) for recorded in proof.operations],
         "history": [{"at_ns": row.at_ns, "where": row.where, "text": row.text} for row in rows],
         "view": page,
     }

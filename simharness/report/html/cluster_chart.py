@@ -10,6 +10,7 @@ from typing import Final, NamedTuple
 from simharness.report.html.charts import RIGHT_MARGIN, Bar, BarChart, TimeAxis, text_if_it_fits, text_width
 from simharness.report.story.cluster import leaderships, members_of
 from simharness.report.story.fault_spans import faults_of
+from simharness.report.story.history_builder import peer_names
 from simharness.report.story.run_report import RunReport
 from simharness.report.story.short_text import cut
 from simharness.simulator.checks.histories.proof import RecordedOperation, recorded_operations
@@ -71,11 +72,12 @@ def cluster_chart(run: RunReport, start_ns: int, end_ns: int, *, width: int) -> 
     labels_faults = sum(span.kind == "fault" for span in visible) <= _MAX_LABELLED_FAULTS
 
     axis = TimeAxis(start_ns, end_ns, _NAME_WIDTH, width - RIGHT_MARGIN)
+    display_names = peer_names(run.trace.scenario)
     names = []
     bars = []
     top = 0
     for name in lanes:
-        names.append((top + _PADDING + _BASELINE, name[:_MAX_NAME_CHARS]))
+        names.append((top + _PADDING + _BASELINE, cut(display_names.get(name, name), _MAX_NAME_CHARS)))
         lane = _Lane(axis, top)
         for span in visible:
             if span.lane == name:

@@ -5,7 +5,6 @@ of its operations in their verdict. A workload names them in a `WorkloadFailed` 
 """
 
 from collections.abc import Mapping, Sequence
-from itertools import zip_longest
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
@@ -18,7 +17,7 @@ from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.checks import Event
 from simharness.support.units import seconds
 
-NOTE_OF_CHECK: Final = {"linearizable": NOT_LINEARIZABLE, "sequentially_consistent": NOT_SEQUENTIALLY_CONSISTENT}
+_NOTE_OF_CHECK: Final = {"linearizable": NOT_LINEARIZABLE, "sequentially_consistent": NOT_SEQUENTIALLY_CONSISTENT}
 _MAX_TEXT_CHARS: Final = 240
 
 
@@ -78,9 +77,10 @@ class Proof(NamedTuple):
             return []
         lines = ["proof:"]
         times_width = max(len(recorded.times) for recorded in self.operations)
-        for number, (recorded, reason) in enumerate(zip_longest(self.operations, self.reasons), 1):
+        reason_by_number = dict(enumerate(self.reasons, 1))
+        for number, recorded in enumerate(self.operations, 1):
             lines.append(f"  {number}. {recorded.times:<{times_width}}  {recorded}")
-            if reason:
+            if reason := reason_by_number.get(number):
                 next_number = number % len(self.operations) + 1
                 lines.append(f"       before {next_number}: {reason}")
         if self.is_partial:
@@ -119,9 +119,9 @@ def proof_of(verdict: Verdict, events: Sequence[Event]) -> Proof | None:
         return None
     references = [item.event_or_snapshot_ref.partition(":")[2] for item in verdict.evidence]  # events.ndjson:<number>
     cited = [int(number) for number in references if number]
-    if verdict.kind in NOTE_OF_CHECK:
+    if verdict.kind in _NOTE_OF_CHECK:
         operations = [recorded for recorded in recorded_operations(events) if recorded.is_among(cited)]
-        return Proof(NOTE_OF_CHECK[verdict.kind], operations, is_partial=len(cited) == MAX_EVIDENCE)
+        return Proof(_NOTE_OF_CHECK[verdict.kind], operations, is_partial=len(cited) == MAX_EVIDENCE)
 
     violation = None
     for event in events:
