@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from simharness import host as host
     from simharness import scenario as scenario
     from simharness import strategies as strategies
+    from simharness import workloads as workloads
     from simharness.search.draws.numbers import ints as ints
     from simharness.search.faults.kinds import after_events as after_events
     from simharness.search.faults.kinds import faults as faults

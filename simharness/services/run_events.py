@@ -89,7 +89,7 @@ def raise_if_test_must_stop(name: str, event: Mapping[str, Any]) -> None:
     if cause is Rejection.SKIP:
         pytest.skip(event["reason"])
     if cause is Rejection.CANNOT_CHECK:
-        raise ArgumentError(CHECK, event["reason"])
+        raise ArgumentError(event["where"], event["reason"])
     if cause is Rejection.NEEDS_EXECUTABLES:
         raise NeedsExecutablesError(CHECK, reason="the test uses `world.check_consistency`")
     if cause is Rejection.NOT_IMPORTED:

@@ -65,7 +65,7 @@ _MESSAGES: Final = {
         "Remove it"
     ),
     GoalKind.LEADER: (
-        "the function `leader` named no leader in any example: it returned None, or could not reach the services. "
+        "the function `leader` or `is_leader` named no leader in any example: it found none, or could not reach the services. "
         "Correct it, or remove it to have the leader guessed"
     ),
     GoalKind.EFFECT: "no fault had an effect in any example. Choose faults that hit what the hosts do, or run more examples",

@@ -6,11 +6,16 @@ and a real error occur together, the error must win.
 """
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from typing import NoReturn
 
 from hypothesis.errors import UnsatisfiedAssumption
 
-from simharness.simulator.process_formats.service_test import Rejection
+from simharness.processes.guest.unmocked import sleep
+from simharness.services.guest.peer_channel import record
+from simharness.simulator.process_formats.service_test import TEST_REJECTED, Rejection
+from simharness.support.errors import ArgumentError
 
 
 class NothingToJudge(UnsatisfiedAssumption):
@@ -40,6 +45,22 @@ def rejection_of(error: BaseException) -> tuple[Rejection, BaseException] | None
         if isinstance(error, exception_class):
             return cause, error
     return None
+
+
+def refuse_check(where: str, reason: str) -> NoReturn:
+    """End the search, because a check cannot work. An exception would count as a failure, or the test might catch it."""
+    record(TEST_REJECTED, cause=Rejection.CANNOT_CHECK.value, where=where, reason=reason)
+    while True:  # the orchestrator ends the run
+        sleep(1)
+
+
+@contextmanager
+def refusing_mistakes() -> Iterator[None]:
+    """Turn an `ArgumentError` into `refuse_check`."""
+    try:
+        yield
+    except ArgumentError as mistake:
+        refuse_check(mistake.problem.field, mistake.problem.rule)
 
 
 def raise_first(outcomes: Iterable[object]) -> None:

@@ -9,13 +9,12 @@ and the test function, then `_check_forbidden_kinds`, `_check_blocks` and `_wait
 These methods have underscores only to keep them out of the public API.
 """
 
-import asyncio
 import socket
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from enum import Enum, auto
+from contextlib import AbstractContextManager
 from functools import partial
 from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction, isroutine
 from subprocess import CalledProcessError, CompletedProcess
@@ -34,10 +33,16 @@ from simharness.processes.guest.stall_gate import STALL_GATE
 from simharness.processes.guest.unmocked import sleep
 from simharness.search.service_rules.long_faults import MAX_SHORT_NS
 from simharness.services.guest.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
+from simharness.services.guest.fault_block import BlockState, FaultBlock
 from simharness.services.guest.injected_faults import faults_on_replicas, refuse
 from simharness.services.guest.leader_watch import LeaderWatch
 from simharness.services.guest.peer_channel import call, record
-from simharness.services.guest.rejections import raise_first
+from simharness.services.guest.readiness import ServiceNotReadyError
+from simharness.services.guest.rejections import raise_first, refusing_mistakes
+from simharness.services.guest.workloads.client_class import WHERE
+from simharness.services.guest.workloads.run import WorkloadRun
+from simharness.services.guest.workloads.settings import checked_settings
+from simharness.services.guest.workloads.workload import Workload
 from simharness.services.shared.commands import COMMAND_PORT
 from simharness.services.shared.world_requests import (
     DEFAULT_FAULTS,
@@ -63,11 +68,9 @@ from simharness.simulator.process_formats.program_events import Excuse, untagged
 from simharness.simulator.process_formats.service_test import (
     EVENTS_READ,
     FAULTS_BEGAN,
-    FAULTS_ENDED,
     MISTAKES,
     SERVICE_READY,
     TEST_PEER,
-    WORKLOAD_ENDED,
 )
 from simharness.simulator.scenario.fault_arguments import checked_kinds, checked_outage_ms
 from simharness.simulator.scenario.mutations import (
@@ -99,10 +102,6 @@ _RETRY_SECONDS: Final = 90
 """Long enough to outlast a block's short faults and the TCP retransmissions that follow."""
 _OUTAGE_MS: Final = 70_000
 """The default limit on outages. It exceeds the usual leases of up to a minute."""
-_RECOVERY_SECONDS: Final = 6
-"""How long a block stays open after a fault, to test the recovery. Many clients wait five seconds to
-reconnect. A run needs this time even if no second fault follows: an error in the reconnect would
-otherwise come after the end of a short test."""
 _REPLACEMENT_SECONDS: Final = 30
 """After the test function, a supervisor has this long to replace a thread or task that has died."""
 _LAST_CALL_SECONDS: Final = 2
@@ -116,6 +115,10 @@ _LAZY_ITERATORS: Final = (GeneratorType, AsyncGeneratorType, map, filter)
 _OVERLAP_ERROR: Final = "a block cannot overlap another one, or a partition by hand: the end of one partition heals all"
 _ONE_CHECK_ERROR: Final = (
     "a test has one `world.check_consistency` and no other block. Move each block into its own test"
+)
+_ONE_WORKLOAD_ERROR: Final = (
+    "call it once, in the test function and outside `world.faults`. "
+    "To choose the faults, pass `faults=world.faults(...)`"
 )
 _OUTPUT_LINES_IN_ERROR: Final = 15
 _CLIENT_ERROR: Final = 400
@@ -193,10 +196,6 @@ def _read_fault_options(
     return checked_kinds(arguments, offered=FAULTS, where="world.faults(kinds)"), fields
 
 
-class ServiceNotReadyError(Exception):
-    """A service has not become ready. The message has its output."""
-
-
 class World:
     """The first argument of a service test. It injects faults and observes the services.
 
@@ -231,6 +230,7 @@ class World:
         """At most one block is open, and never during a manual partition. A test has either these
         blocks or a consistency block."""
         self._consistency_block: ConsistencyBlock | None = None
+        self._has_workload = False
         self._read_kinds: list[str] = []
         self._forbidden_kinds: dict[str, TracebackType] = {}
         """The event kinds passed to `never`, each with a traceback so that a later failure points at
@@ -434,6 +434,53 @@ class World:
         watch = None if leader is None else LeaderWatch(leader, self._system.by_peer)
         self._blocks.append(FaultBlock(self, kind_names or DEFAULT_FAULTS, peers, linger_seconds, fields, watch))
         return self._blocks[-1]
+
+    def check_workload(
+        self,
+        workload: Workload,
+        client: Callable[[str], Any],
+        *,
+        members: str | Sequence[str] = (),
+        faults: AbstractContextManager[object] | None = None,
+        clients: int | None = None,
+        seconds: float = 4,
+        timeout_seconds: float = 5,
+        recovery_seconds: float = 30,
+    ) -> None:
+        """Run concurrent clients during faults, make final reads at each member, and judge the history, as Jepsen does.
+
+        A method of the client that returns has taken effect, and one that raises `sim.workloads.Refused` has not. After any
+        other error or a timeout, the outcome is unknown, and a new instance replaces the client. A programming error, such as
+        a `KeyError`, fails the test. The example is rejected if one of the workload's calls never succeeds during the faults.
+
+        Args:
+            workload: An instance of a class of `sim.workloads`, or of your own subclass of `Workload`.
+            client: A class that takes a member's host name, and has the methods that the workload lists. They may be async.
+                `connect()`, `close()` and `is_leader()` are optional. With the last, faults favour the leader.
+            members: The services that clients connect to. Needed only if the system has several.
+            faults: The context manager in which the clients work. Defaults to `world.faults()`.
+            clients: The number of concurrent clients. Defaults to one per member, and at least three.
+            seconds: How long new faults may begin. The clients continue until the system has recovered from them.
+            timeout_seconds: The limit for one call.
+            recovery_seconds: The limit for the final reads, and for trying each call before the faults.
+
+        Raises:
+            InputError: If an option or the client class is wrong, or a call does not succeed even without faults.
+            AssertionError: If the history violates the workload's claim.
+            ServiceNotReadyError: If a member does not answer the final reads.
+
+        Example:
+            >>> @sim.test(sim.system(db=sim.etcd(replicas=3)))
+            ... def test_register(world):
+            ...     world.check_workload(sim.workloads.Register(), client=Etcd, faults=world.faults(sim.fault.Partition))
+        """
+        with refusing_mistakes():
+            if not self._has_begun or self._has_workload or self._has_open_block:
+                raise ArgumentError(WHERE, _ONE_WORKLOAD_ERROR)
+            self._has_workload = True
+            durations = {"seconds": seconds, "timeout_seconds": timeout_seconds, "recovery_seconds": recovery_seconds}
+            run = WorkloadRun(workload, client, checked_settings(self._system, members, clients, **durations))
+            run.check(self.faults() if faults is None else faults)
 
     def check_consistency(
         self,
@@ -842,77 +889,3 @@ class World:
         raise ServiceNotReadyError(
             "\n".join([f"{peer} {reason}", "Its last output:" if lines else "It has no output.", *lines])
         )
-
-
-class BlockState(Enum):
-    """The life cycle of a `FaultBlock`: unused, then open, then closed or failed."""
-
-    UNUSED = auto()
-    OPEN = auto()
-    CLOSED = auto()
-    FAILED = auto()
-    """An `AssertionError` escaped from the block, so its faults may still be active."""
-
-
-class FaultBlock:
-    """The context manager that `World.faults` returns."""
-
-    def __init__(
-        self,
-        world: World,
-        kinds: Sequence[str],
-        peers: Sequence[str],
-        linger_seconds: float,
-        fields: Mapping[str, Any],
-        leader_watch: LeaderWatch | None,
-    ) -> None:
-        if not peers:
-            raise ArgumentError("world.faults(services)", "name a service that faults may hit")
-        self._world = world
-        self._kinds = kinds
-        self._peers = peers
-        self._linger_seconds = linger_seconds
-        self._fields = fields if leader_watch is None else {**fields, "has_leader": True}
-        """The options of the block, as fields of `FaultsBegan`."""
-        self._leader_watch = leader_watch
-        self.state = BlockState.UNUSED
-
-    def __enter__(self) -> None:
-        if self._leader_watch is not None:
-            self._leader_watch.ask_first()
-        self._open()
-
-    def _open(self) -> None:
-        for kind in self._fields.get("events") or ():
-            record(EVENTS_READ, of=kind)  # a misspelt event must not give a Pass without plans
-        self._world._open_block(self._kinds, self._peers, **self._fields)  # noqa: SLF001  # the same module
-        self.state = BlockState.OPEN
-        if self._leader_watch is not None:
-            self._leader_watch.start()
-
-    def __exit__(self, _type: object, error: object, _traceback: object) -> None:
-        record(WORKLOAD_ENDED)
-        if self._leader_watch is not None:
-            self._leader_watch.stop()
-        if error is None and self._linger_seconds:
-            sleep(self._linger_seconds)
-            sleep(call(GetFaultTimeLeft(_RECOVERY_SECONDS * NS_PER_S), int) / NS_PER_S)
-        STALL_GATE.is_open = False
-        record(FAULTS_ENDED)
-        if isinstance(error, AssertionError):  # the run ends now, so that its report shows nothing that came later
-            self.state = BlockState.FAILED
-            return
-        # Wait even after other errors: the test may catch them, and then expects a healthy system.
-        self.state = BlockState.CLOSED
-        self._world._wait_for_services()  # noqa: SLF001  # as above
-        if error is None and self._leader_watch is not None and self._leader_watch.mistake is not None:
-            raise self._leader_watch.mistake
-
-    async def __aenter__(self) -> None:
-        if self._leader_watch is not None:
-            self._leader_watch.loop = asyncio.get_running_loop()
-            await asyncio.to_thread(self._leader_watch.ask_first)
-        self._open()
-
-    async def __aexit__(self, *error: object) -> None:
-        await asyncio.to_thread(self.__exit__, *error)  # the tasks of the test run meanwhile

@@ -22,7 +22,7 @@ _REJECTION_NOTES: Final[Mapping[str, str]] = {
     Rejection.SKIP: "the test function skips: {}",
     Rejection.XFAIL: "the test function expects to fail: {}",
     Rejection.EXIT: "the test function ends pytest: {}",
-    Rejection.CANNOT_CHECK: "`world.check_consistency` is refused: {}",
+    Rejection.CANNOT_CHECK: "the check is refused: {}",
     Rejection.NEEDS_EXECUTABLES: "`world.check_consistency` needs executables, but the file has programs",
     Rejection.NOT_IMPORTED: "the test module fails to import: {}",
     Rejection.NOT_RUN: "the test has not run: {}",

@@ -109,7 +109,7 @@ class Rejection(StrEnum):
     OTHER_PARAMETERS = "other parameters"
     """The function does not take the arguments of the scenario."""
     CANNOT_CHECK = "cannot check"
-    """`world.check_consistency` is used wrongly, or cannot record a request."""
+    """The check in the field `where`, such as `world.check_workload`, is used wrongly or cannot record a request."""
     NEEDS_EXECUTABLES = "needs executables"
     """The peers are programs, and the test has entered `world.check_consistency`."""
     NOT_IMPORTED = "not imported"

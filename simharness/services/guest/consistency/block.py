@@ -26,6 +26,7 @@ from simharness.services.guest.consistency.server_state import server_readers
 from simharness.services.guest.consistency.sql_clients import SqlError
 from simharness.services.guest.consistency.sqlite_state import sqlite_readers
 from simharness.services.guest.peer_channel import call, record, record_return
+from simharness.services.guest.rejections import refuse_check
 from simharness.services.shared.consistency_script import (
     CHECK,
     RETRY_PAUSES,
@@ -48,7 +49,7 @@ from simharness.services.shared.world_requests import (
 )
 from simharness.services.system.definitions import ServiceSystem
 from simharness.simulator.process_formats.consistency import CHECK_BEGAN, STATE_COMPARED
-from simharness.simulator.process_formats.service_test import FAULTS_ENDED, TEST_REJECTED, Rejection
+from simharness.simulator.process_formats.service_test import FAULTS_ENDED
 from simharness.support.errors import ArgumentError
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
@@ -65,9 +66,8 @@ def _wait_for_the_end() -> NoReturn:
 
 
 def refuse(reason: str) -> NoReturn:
-    """End the run, because the check cannot work. An exception would count as a finding, or the test might catch it."""
-    record(TEST_REJECTED, cause=Rejection.CANNOT_CHECK.value, reason=reason)
-    _wait_for_the_end()
+    """End the search, because the check cannot work."""
+    refuse_check(CHECK, reason)
 
 
 def options_of(system: ServiceSystem, observe: object, settle_seconds: int, **given: object) -> CheckOptions:

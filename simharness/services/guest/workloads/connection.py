@@ -1,0 +1,187 @@
+"""Call an instance of the user's client class, with a timeout.
+
+Each instance lives in its own thread, with an event loop if its class is async. A call that blocks
+for ever therefore blocks only that thread. The instance is then abandoned, and the next call
+creates a new one, as after any error with an unknown outcome.
+"""
+
+import asyncio
+import inspect
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from functools import partial
+from queue import SimpleQueue
+from typing import Any
+
+import msgspec
+
+from simharness.processes.guest.outage_errors import mistakes_in
+from simharness.services.guest.rejections import rejection_of
+from simharness.services.guest.workloads.client_class import CLOSE, CONNECT, ClientClass
+from simharness.services.guest.workloads.workload import Call, Refused
+from simharness.support.safe_repr import shown
+
+
+class NoResultError(Exception):
+    """An operation has no result, because of a fault or a refusal. Its message describes the client's error."""
+
+    def __init__(self, error: BaseException, *, is_refused: bool) -> None:
+        first_line = next(iter(str(error).splitlines()), "")
+        super().__init__(f"{type(error).__name__}: {first_line}".removesuffix(": "))
+        self.is_refused = is_refused
+
+
+def ends_test(error: BaseException) -> bool:
+    """Return whether a client's error is a programming error, a failed `assert` or a skip, rather than an outcome."""
+    if isinstance(error, Refused | asyncio.CancelledError):
+        return False
+    return not isinstance(error, Exception) or rejection_of(error) is not None or bool(mistakes_in(error))
+
+
+class _PlainThread:
+    """Runs functions one after another. An executor would keep the process from ending while one blocks."""
+
+    def __init__(self, name: str) -> None:
+        self._jobs = SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None]()
+        threading.Thread(target=self._serve, name=name, daemon=True).start()
+
+    def submit(self, function: Callable[[], Any]) -> Future[Any]:
+        future = Future[Any]()
+        future.set_running_or_notify_cancel()  # it cannot be interrupted, so `cancel` must have no effect
+        self._jobs.put((function, future))
+        return future
+
+    def stop(self) -> None:
+        self._jobs.put(None)
+
+    def _serve(self) -> None:
+        for function, future in iter(self._jobs.get, None):
+            try:
+                result = function()
+                if inspect.isawaitable(result):
+                    getattr(result, "close", lambda: None)()
+                    raise TypeError("a method of the client returns an awaitable. Write `async def`, and await it")  # noqa: TRY301
+                future.set_result(result)
+            except BaseException as error:  # noqa: BLE001  # the caller decides what it means
+                future.set_exception(error)
+
+
+class _LoopThread:
+    """Runs functions in an event loop, which also runs the client's own tasks between calls."""
+
+    def __init__(self, name: str) -> None:
+        self._loop = asyncio.new_event_loop()
+        self._is_stopped = asyncio.Event()
+        threading.Thread(target=self._serve, name=name, daemon=True).start()
+
+    def submit(self, function: Callable[[], Any]) -> Future[Any]:
+        async def run() -> Any:
+            result = function()
+            return await result if inspect.isawaitable(result) else result
+
+        return asyncio.run_coroutine_threadsafe(run(), self._loop)
+
+    def stop(self) -> None:
+        self._loop.call_soon_threadsafe(self._is_stopped.set)
+
+    def _serve(self) -> None:
+        with asyncio.Runner(loop_factory=lambda: self._loop) as runner:  # it cancels the remaining tasks
+            runner.run(self._is_stopped.wait())
+
+
+class Connection:
+    """The current client instance for one member. Only one thread may use a connection.
+
+    Args:
+        client_class: Creates the instances.
+        member: The host name that they get.
+        timeout_seconds: The limit for each call, and for creating an instance.
+        on_late_error: Receives an error that `ends_test`, if an abandoned instance raises one.
+    """
+
+    def __init__(
+        self,
+        client_class: ClientClass,
+        member: str,
+        timeout_seconds: float,
+        on_late_error: Callable[[BaseException], None],
+    ) -> None:
+        self.client_class = client_class
+        self.member = member
+        self._timeout_seconds = timeout_seconds
+        self._on_late_error = on_late_error
+        self._thread: _PlainThread | _LoopThread | None = None
+        """None until the first call, and after `close`."""
+        self._instances: list[Any] = []
+        """The thread's instance, once its constructor has returned. That may be after the timeout."""
+
+    def call(self, call: Call, *arguments: object) -> Any:
+        """Call a method of the client, and return its result as `call.returns` describes it.
+
+        Raises:
+            NoResultError: If the client refuses, fails or does not return in time.
+            TypeError: If the result has another type.
+        """
+        if self._thread is None:
+            self._open()
+        result = self._run(partial(getattr(self._instances[0], call.name), *arguments))
+        if call.returns is None:
+            return None
+        try:
+            return msgspec.convert(result, call.returns)
+        except msgspec.ValidationError:
+            expected = call.returns.__name__ if inspect.isclass(call.returns) else call.returns
+            method = f"{self.client_class.name}.{call.name}"
+            raise TypeError(f"{method} must return {expected}, not {shown(result)}") from None
+
+    def close(self) -> Future[Any] | None:
+        """Abandon the instance, if there is one. The returned future ends when the instance has closed."""
+        thread = self._thread
+        instances = self._instances
+        if thread is None:
+            return None
+        self._thread = None
+        has_close = self.client_class.has(CLOSE)
+        closed = thread.submit(lambda: instances[0].close() if instances and has_close else None)
+        closed.add_done_callback(self._check_late)
+        closed.add_done_callback(lambda _: thread.stop())
+        return closed
+
+    def _open(self) -> None:
+        thread_class = _LoopThread if self.client_class.is_async else _PlainThread
+        self._thread = thread_class(f"client of {self.member}")
+        self._instances = instances = list[Any]()
+        try:
+            self._run(lambda: instances.append(self.client_class.create(self.member)))
+            if self.client_class.has(CONNECT):
+                self._run(instances[0].connect)
+        except NoResultError as error:
+            error.is_refused = True  # the operation itself was not even sent
+            self.close()
+            raise
+
+    def _run(self, function: Callable[[], Any]) -> Any:
+        assert self._thread is not None
+        future = self._thread.submit(function)
+        wait([future], self._timeout_seconds)
+        error: BaseException | None
+        if not future.done():
+            future.cancel()
+            future.add_done_callback(self._check_late)
+            error = TimeoutError(f"no result in {self._timeout_seconds} s")
+        elif future.cancelled():
+            error = asyncio.CancelledError()
+        elif (error := future.exception()) is None:
+            return future.result()
+        if ends_test(error):
+            raise error
+        is_refused = isinstance(error, Refused)
+        if not is_refused:
+            self.close()
+        raise NoResultError(error, is_refused=is_refused)
+
+    def _check_late(self, future: Future[Any]) -> None:
+        error = None if future.cancelled() else future.exception()
+        if error is not None and ends_test(error):
+            self._on_late_error(error)

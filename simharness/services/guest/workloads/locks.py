@@ -1,0 +1,112 @@
+"""The lock workload.
+
+A *grant* is an `acquire` that has got the lock. Its client certainly *holds* the lock from the end of
+the grant until its `release` begins, or until its lease may have expired.
+"""
+
+import math
+import random
+from collections.abc import Sequence
+from itertools import permutations
+from typing import Final, NamedTuple
+
+from simharness.processes.guest.unmocked import sleep
+from simharness.services.guest.workloads.recording_client import RecordingClient
+from simharness.services.guest.workloads.workload import Call, Workload, violation
+from simharness.simulator.checks.histories.judgement import Judgement
+from simharness.simulator.checks.histories.operations import Operation
+from simharness.support.errors import ArgumentError
+from simharness.support.units import NS_PER_S
+
+_HOLD_SECONDS: Final = (0.01, 0.1, 1)
+"""Short holds give many grants, and long ones last through a fault."""
+
+
+class _Hold(NamedTuple):
+    grant: Operation
+    release: Operation
+    start: int
+    end: int
+    """It is before `start` if the grant has arrived after its lease."""
+
+
+class Lock(Workload):
+    """Two clients never hold the lock at once, fencing tokens rise, and the lock is available again after the faults.
+
+    The client class has these methods:
+
+    - `acquire()` returns the fencing token as an integer, or True if the lock has no tokens. It returns False or None
+      if the lock is taken. It may also wait for the lock.
+    - `release()` gives up the lock that this client has just acquired.
+
+    Source: Kleppmann, "How to do distributed locking", 2016.
+
+    Args:
+        lease_seconds: How long the lock lasts at least, from the start of `acquire`. With None, it lasts until `release`.
+
+    Raises:
+        InputError: If `lease_seconds` is not a positive number.
+
+    Example:
+        >>> workload = sim.workloads.Lock(lease_seconds=10)
+    """
+
+    calls = (Call("acquire", returns=int | bool | None), Call("release"))
+
+    def __init__(self, lease_seconds: float | None = None) -> None:
+        is_duration = isinstance(lease_seconds, int | float) and 0 < lease_seconds < math.inf
+        if lease_seconds is not None and not is_duration:
+            raise ArgumentError("sim.workloads.Lock(lease_seconds)", "must be a positive number, or None")
+        self._lease_ns = None if lease_seconds is None else round(lease_seconds * NS_PER_S)
+
+    def step(self, client: RecordingClient) -> None:
+        """Try to acquire the lock, and hold it for a while."""
+        if _is_granted(client.acquire()):
+            sleep(random.choice(_HOLD_SECONDS))
+            client.release()
+
+    def finish(self, client: RecordingClient) -> bool:
+        """Return whether the client can get the lock."""
+        is_granted = _is_granted(client.acquire())
+        if is_granted:
+            client.release()
+        return is_granted
+
+    def judge(self, history: Sequence[Operation]) -> Judgement:
+        """Compare each pair of grants."""
+        holds = self._holds(history)
+        certain_holds = [hold for hold in holds if hold.start < hold.end]
+        if not certain_holds:
+            note = "each lease may have expired before its `acquire` returned. Make the lease longer"
+            return Judgement("Inconclusive", note, is_vacuous=True)
+        for first, second in permutations(certain_holds, 2):
+            if first.start <= second.start < first.end:
+                note = f"{second.grant.client} gets the lock while {first.grant.client} holds it"
+                return violation(note, first.grant, second.grant, first.release)
+        with_tokens = [hold for hold in holds if hold.grant.result is not True]
+        for first, second in permutations(with_tokens, 2):
+            # A late reply may belong to an old grant. Its end shows the order only if the lock is still held then.
+            second_granted_after = second.start if second.start < second.end else second.grant.start
+            is_earlier = first.start < second_granted_after
+            if first.grant.result == second.grant.result or (is_earlier and first.grant.result > second.grant.result):
+                note = f"the fencing token does not rise: {first.grant.result} is followed by {second.grant.result}"
+                return violation(note, first.grant, second.grant)
+        return Judgement("Pass", f"none of {len(certain_holds)} holders overlaps with another")
+
+    def _holds(self, history: Sequence[Operation]) -> list[_Hold]:
+        """Return a hold for each grant, in the order of their releases."""
+        holds = []
+        latest_acquires = {}
+        for operation in history:
+            if operation.call == "acquire":
+                latest_acquires[operation.client] = operation
+                continue
+            grant = latest_acquires[operation.client]
+            assert grant.end is not None  # only a grant is released
+            end = operation.start if self._lease_ns is None else min(operation.start, grant.start + self._lease_ns)
+            holds.append(_Hold(grant, operation, grant.end, end))
+        return holds
+
+
+def _is_granted(result: int | bool | None) -> bool:  # noqa: FBT001  # it is a result, not a switch
+    return result is not None and result is not False  # the token 0 is a grant

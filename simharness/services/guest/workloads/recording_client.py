@@ -1,0 +1,121 @@
+"""Record the operations of a workload's clients, both in a list for the judge and as events for the report."""
+
+import itertools
+import threading
+import time
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any
+
+from msgspec.structs import replace
+
+from simharness.services.guest.peer_channel import record
+from simharness.services.guest.workloads.connection import Connection, NoResultError
+from simharness.services.guest.workloads.workload import Call
+from simharness.simulator.checks.histories.operations import EVENT, INVOKE, Operation
+
+
+class Recorder:
+    """The history of one run, which all clients share. The `id` of an operation is its index in `operations`."""
+
+    def __init__(self) -> None:
+        self.operations: list[Operation] = []
+        """In the order of their start. An operation has no end until it has an outcome."""
+        self.last_errors: dict[str, str] = {}
+        """The latest error of each call, with its member."""
+        self.values = itertools.count(1)
+        self._lock = threading.Lock()
+
+    def begin(self, client: str, member: str, call: Call, arguments: tuple[object, ...]) -> int:
+        """Record the start of an operation, and return its id."""
+        key = None
+        if call.parameters[:1] == ("key",):
+            key = arguments[0]
+            arguments = arguments[1:]
+        argument = arguments[0] if len(arguments) == 1 else arguments or None
+        request: dict[str, Any] = {
+            "client": client,
+            "member": member,
+            "call": call.name,
+            "key": key,
+            "argument": argument,
+        }
+        with self._lock:
+            number = len(self.operations)
+            self.operations.append(Operation(**request, start=time.monotonic_ns(), end=None))
+        record(EVENT, type=INVOKE, id=number, **request)
+        return number
+
+    def succeed(self, number: int, result: object) -> None:
+        """Record the result of an operation."""
+        operation = self.operations[number]
+        self.operations[number] = replace(operation, result=result, end=time.monotonic_ns())
+        record(EVENT, type="ok", id=number, client=operation.client, result=result)
+
+    def fail(self, number: int, error: NoResultError) -> None:
+        """Record that an operation was refused, or that its outcome stays unknown."""
+        operation = self.operations[number]
+        if error.is_refused:
+            self.operations[number] = replace(operation, is_refused=True, end=time.monotonic_ns())
+        self.last_errors[operation.call] = f"{error} (at {operation.member})"
+        outcome = "fail" if error.is_refused else "unknown"
+        record(EVENT, type=outcome, id=number, client=operation.client, error=str(error))
+
+    def ids_of(self, operations: Iterable[Operation]) -> list[int]:
+        """Return the ids of operations that a checker cites. A checker works on copies, whose values may differ."""
+        ids = {(known.client, known.start, known.end): number for number, known in enumerate(self.operations)}
+        identities = [(operation.client, operation.start, operation.end) for operation in operations]
+        return [ids[identity] for identity in identities if identity in ids]
+
+
+class RecordingClient:
+    """The client that a workload gets. It has a method for each of the workload's calls, which also records the operation.
+
+    Example:
+        >>> def step(self, client: sim.workloads.RecordingClient):
+        ...     client.write("x", client.unique_value())
+    """
+
+    name: str
+    """Its name in `Operation.client`, such as `c1`."""
+    member: str
+    """The member that it asks."""
+
+    def __init__(self, name: str, connection: Connection, recorder: Recorder) -> None:
+        self.name = name
+        self.member = connection.member
+        self._connection = connection
+        self._recorder = recorder
+
+    @property
+    def history(self) -> list[Operation]:
+        """The operations of all clients so far."""
+        return list(self._recorder.operations)
+
+    def unique_value(self) -> int:
+        """Return a positive integer that no client has had yet, so that a read shows which write it has seen.
+
+        Example:
+            >>> def step(self, client):
+            ...     client.add(client.unique_value())
+        """
+        return next(self._recorder.values)
+
+    def __getattr__(self, name: str) -> Callable[..., Any]:
+        """Return the method for a call of the workload."""
+        calls = self._connection.client_class.calls
+        if name not in calls:
+            raise AttributeError(f"the client has no call {name!r}; the workload's `calls` give it {', '.join(calls)}")
+        return partial(self._perform, calls[name])
+
+    def _perform(self, call: Call, *arguments: object) -> Any:
+        if len(arguments) != len(call.parameters):
+            raise TypeError(f"the workload declares `{call}`, but passes {len(arguments)} arguments")
+        number = self._recorder.begin(self.name, self.member, call, arguments)
+        try:
+            result = self._connection.call(call, *arguments)
+        except NoResultError as error:
+            self._recorder.fail(number, error)
+            raise
+        self._recorder.succeed(number, result)
+        return result

@@ -1,0 +1,77 @@
+"""The register workload."""
+
+import random
+from collections.abc import Sequence
+from typing import Final
+
+from simharness.services.guest.workloads.recording_client import RecordingClient
+from simharness.services.guest.workloads.workload import Call, Workload
+from simharness.simulator.checks.histories.judgement import Judgement
+from simharness.simulator.checks.histories.linearizability import MAX_STEPS, is_linearizable
+from simharness.simulator.checks.histories.operations import Operation
+from simharness.support.errors import ArgumentError
+
+KEYS: Final = ("x", "y")
+
+
+class Register(Workload):
+    """Reads, writes and compare-and-set of a few keys are linearizable.
+
+    The client class has these methods:
+
+    - `read(key)` returns the integer that was written, or None before the first write.
+    - `write(key, value)` stores an integer.
+    - `cas(key, expected, new)` is optional. It stores `new` if the key has the integer `expected`, and returns whether it did.
+
+    Args:
+        keys: The keys. They must have no value at the start.
+        max_steps: As for `sim.checks.is_linearizable`.
+
+    Raises:
+        InputError: If there is no key.
+
+    Example:
+        >>> workload = sim.workloads.Register(keys=["/x"])
+    """
+
+    calls = (
+        Call("read", ("key",), returns=int | None),
+        Call("write", ("key", "value")),
+        Call("cas", ("key", "expected", "new"), returns=bool, is_optional=True),
+    )
+
+    def __init__(self, keys: Sequence[object] = KEYS, *, max_steps: int = MAX_STEPS) -> None:
+        self._keys = checked_keys(keys, "sim.workloads.Register")
+        self._max_steps = max_steps
+
+    def step(self, client: RecordingClient) -> None:
+        """Read half of the time. Otherwise write, or replace the value that was just read."""
+        key = random.choice(self._keys)
+        if random.getrandbits(1):
+            client.read(key)
+        elif hasattr(client, "cas") and random.getrandbits(1) and (value := client.read(key)) is not None:
+            client.cas(key, value, client.unique_value())
+        else:
+            client.write(key, client.unique_value())
+
+    def finish(self, client: RecordingClient) -> bool:
+        """Read each key. A linearizable read may never lag."""
+        for key in self._keys:
+            client.read(key)
+        return True
+
+    def judge(self, history: Sequence[Operation]) -> Judgement:
+        """Check linearizability. A read without a result fits any order, so it is left out."""
+        relevant = [operation for operation in history if operation.is_ok or operation.call != "read"]
+        return is_linearizable(relevant, max_steps=self._max_steps)
+
+
+def checked_keys(keys: object, where: str) -> tuple[object, ...]:
+    """Return the option `keys` of a workload.
+
+    Raises:
+        ArgumentError: If it is not a list of keys.
+    """
+    if not isinstance(keys, list | tuple | range) or not keys:
+        raise ArgumentError(f"{where}(keys)", 'must be a list of keys, such as ["x", "y"]')
+    return tuple(keys)

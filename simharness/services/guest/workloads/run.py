@@ -1,0 +1,256 @@
+"""The four phases of `world.check_workload`.
+
+1. **Warm-up.** Without faults, each call must succeed once, and each member must answer the final reads. So a mistake
+   in the client class is reported as such, and is not taken for the effect of a fault.
+2. **Faults.** The clients work concurrently, until the faults have ended and the system has had time to recover.
+3. **Final reads** by each client, which are repeated until its member is up to date.
+4. **Judgement** of the whole history.
+
+Clients work in *rounds* that begin at the same instants for all of them, because operations at independent random
+times would hardly ever overlap.
+"""
+
+import random
+import threading
+import time
+import traceback
+from collections.abc import Callable, Sequence
+from concurrent.futures import wait
+from contextlib import AbstractContextManager, suppress
+from typing import Any, Final, NoReturn
+
+from simharness.processes.guest.unmocked import sleep
+from simharness.processes.shared.frames import failing_line, lines_of
+from simharness.services.guest.attempts import growing_pauses
+from simharness.services.guest.fault_block import FaultBlock
+from simharness.services.guest.peer_channel import record
+from simharness.services.guest.readiness import ServiceNotReadyError
+from simharness.services.guest.rejections import NothingToJudge, raise_first, rejection_of
+from simharness.services.guest.workloads.client_class import IS_LEADER, WHERE, ClientClass
+from simharness.services.guest.workloads.connection import Connection, NoResultError
+from simharness.services.guest.workloads.leader_claims import LeaderClaims
+from simharness.services.guest.workloads.recording_client import Recorder, RecordingClient
+from simharness.services.guest.workloads.settings import WorkloadSettings
+from simharness.services.guest.workloads.workload import Call, Workload
+from simharness.simulator.checks.histories.judgement import Judgement
+from simharness.simulator.checks.histories.operations import Operation
+from simharness.simulator.process_formats.service_test import WORKLOAD_FAILED
+from simharness.support.errors import ArgumentError
+from simharness.support.safe_repr import shown
+from simharness.support.units import NS_PER_MS, NS_PER_S
+
+_ROUND_NS: Final = 500 * NS_PER_MS
+_ROUNDS_AT_FULL_RATE: Final = 24
+"""Later rounds get longer in proportion to the elapsed time, so that a long outage does not cost thousands of operations."""
+_MAX_STEPS_PER_ROUND: Final = 3
+_LEADER_POLL_SECONDS: Final = 0.5
+
+
+class WorkloadRun:
+    """One run of a workload. Call `check` once."""
+
+    def __init__(self, workload: object, client: Callable[[str], Any], settings: WorkloadSettings) -> None:
+        if not isinstance(workload, Workload):
+            rule = f"must be an instance of a workload, such as `sim.workloads.Register()`, not {shown(workload)}"
+            raise ArgumentError(f"{WHERE}(workload)", rule)
+        if not workload.calls or not all(isinstance(call, Call) for call in workload.calls):
+            raise ArgumentError(WHERE, f"{type(workload).__name__}.calls must be a list of `sim.workloads.Call`")
+        self._workload = workload
+        self._client_class = client_class = ClientClass(client, workload.calls)
+        self._settings = settings
+        self._recorder = Recorder()
+        self._errors: list[BaseException] = []
+        """The errors of other threads that must end the test."""
+        self._connections: list[Connection] = []
+        members = settings.members
+        self._clients = [
+            RecordingClient(f"c{index + 1}", self._connect(members[index % len(members)]), self._recorder)
+            for index in range(settings.clients)
+        ]
+        self._leader_claims = LeaderClaims()
+        self._leader_connections = [self._connect(member) for member in members if client_class.has(IS_LEADER)]
+        self._is_stopped = threading.Event()
+
+    def check(self, faults: object) -> None:
+        """Run all phases, and raise if the example does not pass.
+
+        Raises:
+            ArgumentError: If the warm-up shows a mistake in the client class or the workload.
+            AssertionError: If the history violates the workload's claim, or the checker gives up.
+            ServiceNotReadyError: If a member does not recover.
+            NothingToJudge: If too few operations have succeeded.
+        """
+        if not isinstance(faults, AbstractContextManager):
+            rule = f"must be a context manager, such as `world.faults(sim.fault.Partition)`, not {shown(faults)}"
+            raise ArgumentError(f"{WHERE}(faults)", rule)
+        self._warm_up()
+        warm_up_count = len(self._recorder.operations)
+        self._work_during(faults)
+        lagging_members = self._read_finally()
+        closing = [connection.close() for connection in self._connections]
+        wait(filter(None, closing), self._settings.timeout_seconds)
+        raise_first(self._errors)
+
+        judgement = self._judge()
+        if lagging_members:
+            self._fail_to_recover(lagging_members[0], "is not up to date")
+        if missing := self._missing_calls(self._recorder.operations[warm_up_count:]):
+            reason = self._why_no_success(missing[0], "after the warm-up")
+            raise NothingToJudge(f"{reason}. Raise `seconds`, or allow shorter faults")
+        if judgement is not None and not judgement:  # a vacuous judgement rejects the example instead
+            raise AssertionError(str(judgement))
+
+    def _connect(self, member: str) -> Connection:
+        connection = Connection(self._client_class, member, self._settings.timeout_seconds, self._errors.append)
+        self._connections.append(connection)
+        return connection
+
+    def _start(self, name: str, function: Callable[..., object], *arguments: object) -> threading.Thread:
+        """Start a thread, whose error stops all clients and is kept for the main thread."""
+
+        def run() -> None:
+            try:
+                function(*arguments)
+            except BaseException as error:  # noqa: BLE001  # `raise_first` raises it again
+                self._errors.append(error)
+                self._is_stopped.set()
+
+        thread = threading.Thread(target=run, name=name, daemon=True)
+        thread.start()
+        return thread
+
+    def _join(self, threads: Sequence[threading.Thread]) -> None:
+        for thread in threads:
+            thread.join()
+        raise_first(self._errors)
+
+    # --- the warm-up -----------------------------------------------------------------------------------------------
+
+    def _warm_up(self) -> None:
+        try:
+            problem = self._try_each_call()
+            for connection in self._leader_connections:
+                self._leader_claims.ask(connection)
+        except Exception as error:
+            if isinstance(error, AssertionError) or rejection_of(error):
+                raise
+            summary = "".join(traceback.format_exception_only(error)).strip()
+            raise ArgumentError(WHERE, f"{failing_line(lines_of(error))}: {summary}") from None
+        if problem:
+            raise ArgumentError(WHERE, f"{problem}. Correct {self._client_class.name}, or raise `recovery_seconds`")
+
+    def _try_each_call(self) -> str:
+        """Work until each call has succeeded and each member has answered. Return what is missing at the deadline."""
+        waiting = list(self._clients)
+        problem = ""
+        for pause in growing_pauses(self._settings.recovery_seconds, first=0.001):
+            for client in self._clients:
+                with suppress(NoResultError):
+                    self._workload.step(client)
+            for client in list(waiting):
+                try:
+                    self._finish(client)
+                except NoResultError as error:
+                    problem = (
+                        f"{client.member} does not answer the final reads even without faults. The last error: {error}"
+                    )
+                else:
+                    waiting.remove(client)
+            if not waiting:
+                missing = self._missing_calls(self._recorder.operations)
+                if not missing:
+                    return ""
+                problem = self._why_no_success(missing[0], "even without faults")
+            sleep(pause)
+        return problem
+
+    def _missing_calls(self, operations: Sequence[Operation]) -> list[str]:
+        succeeded = [operation.call for operation in operations if operation.is_ok]
+        return [name for name in self._client_class.calls if name not in succeeded]
+
+    def _why_no_success(self, call: str, when: str) -> str:
+        if error := self._recorder.last_errors.get(call):
+            return f"no `{call}` has succeeded {when}. The last error: {error}"
+        return f"the workload has not called `{call}` {when}"
+
+    # --- the faults ------------------------------------------------------------------------------------------------
+
+    def _work_during(self, faults: AbstractContextManager[object]) -> None:
+        if self._leader_connections and isinstance(faults, FaultBlock):
+            faults.expect_named_leader()
+        threads = []
+        try:
+            with faults:  # its exit waits for the recovery, while the clients continue
+                began_ns = time.monotonic_ns()
+                threads += [self._start(client.name, self._work, client, began_ns) for client in self._clients]
+                threads += [self._start("leader", self._poll_leader, each) for each in self._leader_connections]
+                self._is_stopped.wait(self._settings.seconds)
+        finally:
+            self._is_stopped.set()
+        self._join(threads)
+
+    def _work(self, client: RecordingClient, began_ns: int) -> None:
+        round_start_ns = 0
+        while not self._is_stopped.is_set():
+            with suppress(NoResultError):
+                for _ in range(random.randint(1, _MAX_STEPS_PER_ROUND)):
+                    self._workload.step(client)
+            elapsed_ns = time.monotonic_ns() - began_ns
+            while round_start_ns <= elapsed_ns:
+                round_start_ns += max(_ROUND_NS, round_start_ns // _ROUNDS_AT_FULL_RATE)
+            self._is_stopped.wait((round_start_ns - elapsed_ns) / NS_PER_S)
+
+    def _poll_leader(self, connection: Connection) -> None:
+        while not self._is_stopped.wait(_LEADER_POLL_SECONDS):
+            self._leader_claims.ask(connection)
+
+    # --- the final reads and the judgement -------------------------------------------------------------------------
+
+    def _read_finally(self) -> list[str]:
+        """Return the members that answer, but are not up to date. Raise if a member does not answer at all."""
+        outcomes: dict[str, bool | NoResultError] = {}
+
+        def read(client: RecordingClient) -> None:
+            for pause in growing_pauses(self._settings.recovery_seconds):
+                try:
+                    outcomes[client.name] = self._finish(client)
+                except NoResultError as error:
+                    outcomes.setdefault(client.name, error)
+                if outcomes[client.name] is True:
+                    return
+                sleep(pause)
+
+        self._join([self._start(client.name, read, client) for client in self._clients])
+        for client in self._clients:
+            if isinstance(error := outcomes[client.name], NoResultError):
+                self._fail_to_recover(client.member, f"does not answer the final reads ({error})")
+        return [client.member for client in self._clients if not outcomes[client.name]]
+
+    def _finish(self, client: RecordingClient) -> bool:
+        is_up_to_date: object = self._workload.finish(client)
+        if not isinstance(is_up_to_date, bool):
+            raise TypeError(f"`finish` of the workload must return True or False, not {shown(is_up_to_date)}")
+        return is_up_to_date
+
+    def _fail_to_recover(self, member: str, symptom: str) -> NoReturn:
+        note = f"{self._settings.recovery_seconds} s after the faults, {member} {symptom}"
+        at_member = [operation for operation in self._recorder.operations if operation.member == member]
+        self._record_failure(Judgement("Fail", note, tuple(at_member[-1:])))
+        raise ServiceNotReadyError(note)
+
+    def _judge(self) -> Judgement | None:
+        """Return the workload's judgement, unless it is a `Fail`."""
+        judgement: object = self._workload.judge(list(self._recorder.operations))
+        if judgement is None:
+            return None
+        if not isinstance(judgement, Judgement):
+            rule = f"`judge` must return a `sim.checks.Judgement`, or use `assert`. It returns {shown(judgement)}"
+            raise ArgumentError(WHERE, rule)
+        if judgement.outcome == "Fail":
+            self._record_failure(judgement)
+            raise AssertionError(judgement.note)
+        return judgement
+
+    def _record_failure(self, judgement: Judgement) -> None:
+        ids = self._recorder.ids_of(judgement.operations)
+        record(WORKLOAD_FAILED, note=judgement.note, operations=ids, reasons=judgement.reasons)

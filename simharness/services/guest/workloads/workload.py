@@ -1,0 +1,116 @@
+"""The interface between a workload, the user's client class and `world.check_workload`.
+
+A *member* is a peer that clients connect to. A *call* is a method of the client class, and an
+*operation* is one use of a call. The *history* lists all operations, with their times and outcomes.
+
+The contract of a client is that of Jepsen. A call that returns has happened, and one that raises
+`Refused` has not. After any other error, or a timeout, the outcome is unknown.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Sequence
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from simharness.simulator.checks.histories.judgement import Judgement
+from simharness.simulator.checks.histories.operations import Operation
+
+if TYPE_CHECKING:
+    from simharness.services.guest.workloads.recording_client import RecordingClient
+
+
+class Refused(Exception):  # noqa: N818  # it is an answer of the server, not an error of the test
+    """A client raises this if its operation has certainly had no effect, such as an aborted transaction.
+
+    The checker then knows that no read may see the operation. If in doubt, let the original error propagate.
+
+    Example:
+        >>> def write(self, key, value):
+        ...     if self.store.put(key, value) == "not the leader":
+        ...         raise sim.workloads.Refused("not the leader")
+    """
+
+
+class Call(NamedTuple):
+    """A method that a workload expects of the client class.
+
+    Example:
+        >>> read = sim.workloads.Call("read", ("key",), returns=int | None)
+        >>> str(read)
+        'read(self, key)'
+    """
+
+    name: str
+    parameters: tuple[str, ...] = ()
+    """If the first is named `key`, it becomes `Operation.key`. The others become `Operation.argument`, several as a tuple."""
+    returns: Any = None
+    """The type of the result, such as `list[int]`. A result of another type is an error. With None, the result is ignored."""
+    is_optional: bool = False
+    """Whether a client class may lack the method. The workload then asks with `hasattr`."""
+
+    def __str__(self) -> str:
+        """Return the method's signature."""
+        return f"{self.name}({', '.join(['self', *self.parameters])})"
+
+
+class Workload(ABC):
+    """The base class of workloads. A workload says what each client does, and judges the history.
+
+    `step` and `finish` run in one thread per client. They get a `RecordingClient`, whose calls block even if the client
+    class is async. If a call has no result, it raises an exception that ends the method. Do not catch that exception.
+
+    Example:
+        >>> class UniqueIds(sim.workloads.Workload):
+        ...     calls = (sim.workloads.Call("next_id", returns=int),)
+        ...     def step(self, client):
+        ...         client.next_id()
+        ...     def finish(self, client):
+        ...         client.next_id()
+        ...         return True
+        ...     def judge(self, history):
+        ...         ids = [operation.result for operation in history if operation.is_ok]
+        ...         assert len(ids) == len(set(ids)), "an id was given out twice"
+    """
+
+    calls: Sequence[Call] = ()
+    """The methods of the client class."""
+
+    @abstractmethod
+    def step(self, client: "RecordingClient") -> None:
+        """Perform one operation, or a few that belong together. Choose with the `random` module, which is seeded."""
+
+    @abstractmethod
+    def finish(self, client: "RecordingClient") -> bool:
+        """Make the final reads at the client's member, and return whether that member is up to date.
+
+        This is repeated until it returns True, or the time for the recovery is over. It also runs before the faults,
+        to try the client class.
+        """
+
+    @abstractmethod
+    def judge(self, history: Sequence[Operation]) -> Judgement | None:
+        """Return the judgement of a checker, or use `assert`. Only a judgement can name the operations for the report.
+
+        The operations are in the order of their start. Their times are in nanoseconds.
+        """
+
+
+def successful(history: Iterable[Operation], call: str) -> list[Operation]:
+    """Return the operations of one call that have returned."""
+    return [operation for operation in history if operation.call == call and operation.is_ok]
+
+
+def possible_arguments(history: Iterable[Operation], call: str) -> list[Any]:
+    """Return the argument of each operation of one call that may have happened."""
+    return [operation.argument for operation in history if operation.call == call and not operation.is_refused]
+
+
+def with_argument(history: Iterable[Operation], call: str, argument: object) -> list[Operation]:
+    """Return the operations of one call that have this argument, whatever their outcome."""
+    return [operation for operation in history if operation.call == call and operation.argument == argument]
+
+
+def violation(note: str, *proof: Operation) -> Judgement:
+    """Return a `Fail` with the operations that prove it. An operation may be given twice."""
+    distinct = [operation for index, operation in enumerate(proof) if operation not in proof[:index]]
+    return Judgement("Fail", note, tuple(sorted(distinct, key=attrgetter("start"))))
