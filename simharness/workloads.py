@@ -6,12 +6,12 @@ Example:
     ...     world.check_workload(sim.workloads.Register(), client=Etcd)
 """
 
+from simharness.services.guest.workloads.calls import Call as Call
+from simharness.services.guest.workloads.calls import Refused as Refused
 from simharness.services.guest.workloads.locks import Lock as Lock
 from simharness.services.guest.workloads.queues import Queue as Queue
 from simharness.services.guest.workloads.recording_client import RecordingClient as RecordingClient
 from simharness.services.guest.workloads.register import Register as Register
 from simharness.services.guest.workloads.sets import Set as Set
 from simharness.services.guest.workloads.watch import Watch as Watch
-from simharness.services.guest.workloads.workload import Call as Call
-from simharness.services.guest.workloads.workload import Refused as Refused
 from simharness.services.guest.workloads.workload import Workload as Workload

@@ -4,9 +4,9 @@ A block injects nothing itself. It records when it begins and ends, and the sear
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping
 from enum import Enum, auto
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from simharness.processes.guest.stall_gate import STALL_GATE
 from simharness.processes.guest.unmocked import sleep
@@ -14,11 +14,7 @@ from simharness.services.guest.leader_watch import LeaderWatch
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.shared.world_requests import GetFaultTimeLeft
 from simharness.simulator.process_formats.service_test import EVENTS_READ, FAULTS_ENDED, WORKLOAD_ENDED
-from simharness.support.errors import ArgumentError
 from simharness.support.units import NS_PER_S
-
-if TYPE_CHECKING:
-    from simharness.services.guest.world import World
 
 _RECOVERY_SECONDS: Final = 6
 """How long a block stays open after a fault, to test the recovery. Many clients wait five seconds to
@@ -37,25 +33,28 @@ class BlockState(Enum):
 
 
 class FaultBlock:
-    """The context manager that `World.faults` returns."""
+    """The context manager that `World.faults` returns.
+
+    Args:
+        open_block: Records `FaultsBegan`. It takes `fields` as keyword arguments.
+        wait_for_services: Returns once the faults are over and all services are ready.
+        linger_seconds: As for `World.faults`.
+        fields: The options of the block, as fields of `FaultsBegan`.
+        leader_watch: Asks the block's function `leader`, if it has one.
+    """
 
     def __init__(
         self,
-        world: "World",
-        kinds: Sequence[str],
-        peers: Sequence[str],
+        open_block: Callable[..., None],
+        wait_for_services: Callable[[], None],
         linger_seconds: float,
         fields: Mapping[str, Any],
         leader_watch: LeaderWatch | None,
     ) -> None:
-        if not peers:
-            raise ArgumentError("world.faults(services)", "name a service that faults may hit")
-        self._world = world
-        self._kinds = kinds
-        self._peers = peers
+        self._open_block = open_block
+        self._wait_for_services = wait_for_services
         self._linger_seconds = linger_seconds
         self._fields = dict(fields)
-        """The options of the block, as fields of `FaultsBegan`."""
         self._leader_watch = leader_watch
         self.state = BlockState.UNUSED
         if leader_watch is not None:
@@ -73,7 +72,7 @@ class FaultBlock:
     def _open(self) -> None:
         for kind in self._fields.get("events") or ():
             record(EVENTS_READ, of=kind)  # a misspelt event must not give a Pass without plans
-        self._world._open_block(self._kinds, self._peers, **self._fields)  # noqa: SLF001  # no API for users
+        self._open_block(**self._fields)
         self.state = BlockState.OPEN
         if self._leader_watch is not None:
             self._leader_watch.start()
@@ -92,7 +91,7 @@ class FaultBlock:
             return
         # Wait even after other errors: the test may catch them, and then expects a healthy system.
         self.state = BlockState.CLOSED
-        self._world._wait_for_services()  # noqa: SLF001  # as above
+        self._wait_for_services()
         if error is None and self._leader_watch is not None and self._leader_watch.mistake is not None:
             raise self._leader_watch.mistake
 

@@ -432,7 +432,10 @@ class World:
             rule = f"name a service that faults may hit. `{TEST_PEER}` alone takes only {class_names}"
             raise ArgumentError("world.faults(services)", rule)
         watch = None if leader is None else LeaderWatch(leader, self._system.by_peer)
-        self._blocks.append(FaultBlock(self, kind_names or DEFAULT_FAULTS, peers, linger_seconds, fields, watch))
+        if not peers:
+            raise ArgumentError("world.faults(services)", "name a service that faults may hit")
+        open_block = partial(self._open_block, kind_names or DEFAULT_FAULTS, peers)
+        self._blocks.append(FaultBlock(open_block, self._wait_for_services, linger_seconds, fields, watch))
         return self._blocks[-1]
 
     def check_workload(

@@ -6,7 +6,7 @@ from difflib import get_close_matches
 from functools import partial
 from typing import Any, Final
 
-from simharness.services.guest.workloads.workload import Call
+from simharness.services.guest.workloads.calls import Call
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
 

@@ -18,8 +18,8 @@ import msgspec
 
 from simharness.processes.guest.outage_errors import mistakes_in
 from simharness.services.guest.rejections import rejection_of
+from simharness.services.guest.workloads.calls import Call, Refused
 from simharness.services.guest.workloads.client_class import CLOSE, CONNECT, ClientClass
-from simharness.services.guest.workloads.workload import Call, Refused
 from simharness.support.safe_repr import shown
 
 

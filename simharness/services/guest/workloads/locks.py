@@ -11,8 +11,9 @@ from itertools import permutations
 from typing import Final, NamedTuple
 
 from simharness.processes.guest.unmocked import sleep
+from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.recording_client import RecordingClient
-from simharness.services.guest.workloads.workload import Call, Workload, violation
+from simharness.services.guest.workloads.workload import Workload, violation
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import Operation
 from simharness.support.errors import ArgumentError

@@ -3,9 +3,9 @@
 import random
 from collections.abc import Sequence
 
+from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.recording_client import RecordingClient
 from simharness.services.guest.workloads.workload import (
-    Call,
     Workload,
     possible_arguments,
     successful,

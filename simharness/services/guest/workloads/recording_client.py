@@ -10,8 +10,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from simharness.services.guest.peer_channel import record
+from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.connection import Connection, NoResultError
-from simharness.services.guest.workloads.workload import Call
 from simharness.simulator.checks.histories.operations import EVENT, INVOKE, Operation
 
 

@@ -4,8 +4,9 @@ import random
 from collections.abc import Sequence
 from typing import Final
 
+from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.recording_client import RecordingClient
-from simharness.services.guest.workloads.workload import Call, Workload
+from simharness.services.guest.workloads.workload import Workload
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.linearizability import MAX_STEPS, is_linearizable
 from simharness.simulator.checks.histories.operations import Operation

@@ -17,6 +17,7 @@ import traceback
 from collections.abc import Callable, Sequence
 from concurrent.futures import wait
 from contextlib import AbstractContextManager, suppress
+from functools import partial
 from typing import Any, Final, NoReturn
 
 from simharness.processes.guest.unmocked import sleep
@@ -26,12 +27,13 @@ from simharness.services.guest.fault_block import FaultBlock
 from simharness.services.guest.peer_channel import record
 from simharness.services.guest.readiness import ServiceNotReadyError
 from simharness.services.guest.rejections import NothingToJudge, raise_first, rejection_of
+from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.client_class import IS_LEADER, WHERE, ClientClass
 from simharness.services.guest.workloads.connection import Connection, NoResultError
 from simharness.services.guest.workloads.leader_claims import LeaderClaims
 from simharness.services.guest.workloads.recording_client import Recorder, RecordingClient
 from simharness.services.guest.workloads.settings import WorkloadSettings
-from simharness.services.guest.workloads.workload import Call, Workload
+from simharness.services.guest.workloads.workload import Workload
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import Operation
 from simharness.simulator.process_formats.service_test import WORKLOAD_FAILED
@@ -40,10 +42,9 @@ from simharness.support.safe_repr import shown
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
 _ROUND_NS: Final = 500 * NS_PER_MS
-_ROUNDS_AT_FULL_RATE: Final = 24
+_ROUNDS_AT_FULL_RATE: Final = 20
 """Later rounds get longer in proportion to the elapsed time, so that a long outage does not cost thousands of operations."""
 _MAX_STEPS_PER_ROUND: Final = 3
-_LEADER_POLL_SECONDS: Final = 0.5
 
 
 class WorkloadRun:
@@ -105,7 +106,7 @@ class WorkloadRun:
         self._connections.append(connection)
         return connection
 
-    def _start(self, name: str, function: Callable[..., object], *arguments: object) -> threading.Thread:
+    def _start(self, function: Callable[..., object], *arguments: object) -> threading.Thread:
         """Start a thread, whose error stops all clients and is kept for the main thread."""
 
         def run() -> None:
@@ -115,7 +116,7 @@ class WorkloadRun:
                 self._errors.append(error)
                 self._is_stopped.set()
 
-        thread = threading.Thread(target=run, name=name, daemon=True)
+        thread = threading.Thread(target=run, name="workload", daemon=True)
         thread.start()
         return thread
 
@@ -178,31 +179,32 @@ class WorkloadRun:
     def _work_during(self, faults: AbstractContextManager[object]) -> None:
         if self._leader_connections and isinstance(faults, FaultBlock):
             faults.expect_named_leader()
+        actions = [partial(self._take_steps, client) for client in self._clients]
+        actions += [partial(self._leader_claims.ask, connection) for connection in self._leader_connections]
         threads = []
         try:
             with faults:  # its exit waits for the recovery, while the clients continue
                 began_ns = time.monotonic_ns()
-                threads += [self._start(client.name, self._work, client, began_ns) for client in self._clients]
-                threads += [self._start("leader", self._poll_leader, each) for each in self._leader_connections]
+                threads = [self._start(self._repeat_in_rounds, action, began_ns) for action in actions]
                 self._is_stopped.wait(self._settings.seconds)
         finally:
             self._is_stopped.set()
         self._join(threads)
 
-    def _work(self, client: RecordingClient, began_ns: int) -> None:
+    def _repeat_in_rounds(self, action: Callable[[], None], began_ns: int) -> None:
+        """Call `action` at the start of each round, until the faults are over. Skip the rounds that a slow call misses."""
         round_start_ns = 0
         while not self._is_stopped.is_set():
-            with suppress(NoResultError):
-                for _ in range(random.randint(1, _MAX_STEPS_PER_ROUND)):
-                    self._workload.step(client)
+            action()
             elapsed_ns = time.monotonic_ns() - began_ns
             while round_start_ns <= elapsed_ns:
                 round_start_ns += max(_ROUND_NS, round_start_ns // _ROUNDS_AT_FULL_RATE)
             self._is_stopped.wait((round_start_ns - elapsed_ns) / NS_PER_S)
 
-    def _poll_leader(self, connection: Connection) -> None:
-        while not self._is_stopped.wait(_LEADER_POLL_SECONDS):
-            self._leader_claims.ask(connection)
+    def _take_steps(self, client: RecordingClient) -> None:
+        with suppress(NoResultError):
+            for _ in range(random.randint(1, _MAX_STEPS_PER_ROUND)):
+                self._workload.step(client)
 
     # --- the final reads and the judgement -------------------------------------------------------------------------
 
@@ -220,7 +222,7 @@ class WorkloadRun:
                     return
                 sleep(pause)
 
-        self._join([self._start(client.name, read, client) for client in self._clients])
+        self._join([self._start(read, client) for client in self._clients])
         for client in self._clients:
             if isinstance(error := outcomes[client.name], NoResultError):
                 self._fail_to_recover(client.member, f"does not answer the final reads ({error})")

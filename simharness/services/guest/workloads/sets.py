@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
+from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.recording_client import RecordingClient
 from simharness.services.guest.workloads.workload import (
-    Call,
     Workload,
     possible_arguments,
     successful,

@@ -5,9 +5,9 @@ from collections.abc import Hashable, Sequence
 from itertools import combinations
 from typing import Any, NamedTuple
 
+from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.recording_client import RecordingClient
 from simharness.services.guest.workloads.workload import (
-    Call,
     Workload,
     possible_arguments,
     successful,

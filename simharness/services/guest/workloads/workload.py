@@ -1,56 +1,17 @@
-"""The interface between a workload, the user's client class and `world.check_workload`.
+"""The base class of workloads, and helpers for their judgements.
 
-A *member* is a peer that clients connect to. A *call* is a method of the client class, and an
-*operation* is one use of a call. The *history* lists all operations, with their times and outcomes.
-
-The contract of a client is that of Jepsen. A call that returns has happened, and one that raises
-`Refused` has not. After any other error, or a timeout, the outcome is unknown.
+A *member* is a peer that clients connect to. The *history* lists all operations, with their times and outcomes.
 """
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any
 
+from simharness.services.guest.workloads.calls import Call
+from simharness.services.guest.workloads.recording_client import RecordingClient
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import Operation
-
-if TYPE_CHECKING:
-    from simharness.services.guest.workloads.recording_client import RecordingClient
-
-
-class Refused(Exception):  # noqa: N818  # it is an answer of the server, not an error of the test
-    """A client raises this if its operation has certainly had no effect, such as an aborted transaction.
-
-    The checker then knows that no read may see the operation. If in doubt, let the original error propagate.
-
-    Example:
-        >>> def write(self, key, value):
-        ...     if self.store.put(key, value) == "not the leader":
-        ...         raise sim.workloads.Refused("not the leader")
-    """
-
-
-class Call(NamedTuple):
-    """A method that a workload expects of the client class.
-
-    Example:
-        >>> read = sim.workloads.Call("read", ("key",), returns=int | None)
-        >>> str(read)
-        'read(self, key)'
-    """
-
-    name: str
-    parameters: tuple[str, ...] = ()
-    """If the first is named `key`, it becomes `Operation.key`. The others become `Operation.argument`, several as a tuple."""
-    returns: Any = None
-    """The type of the result, such as `list[int]`. A result of another type is an error. With None, the result is ignored."""
-    is_optional: bool = False
-    """Whether a client class may lack the method. The workload then asks with `hasattr`."""
-
-    def __str__(self) -> str:
-        """Return the method's signature."""
-        return f"{self.name}({', '.join(['self', *self.parameters])})"
 
 
 class Workload(ABC):
@@ -76,11 +37,11 @@ class Workload(ABC):
     """The methods of the client class."""
 
     @abstractmethod
-    def step(self, client: "RecordingClient") -> None:
+    def step(self, client: RecordingClient) -> None:
         """Perform one operation, or a few that belong together. Choose with the `random` module, which is seeded."""
 
     @abstractmethod
-    def finish(self, client: "RecordingClient") -> bool:
+    def finish(self, client: RecordingClient) -> bool:
         """Make the final reads at the client's member, and return whether that member is up to date.
 
         This is repeated until it returns True, or the time for the recovery is over. It also runs before the faults,
