@@ -10,6 +10,7 @@ Example:
 from simharness.simulator.checks.bounds import MessageSizeBounded as MessageSizeBounded
 from simharness.simulator.checks.bounds import RelayQueueDepthBounded as RelayQueueDepthBounded
 from simharness.simulator.checks.counts import EventRate as EventRate
+from simharness.simulator.checks.histories.isolation import is_isolated as is_isolated
 from simharness.simulator.checks.histories.judgement import Judgement as Judgement
 from simharness.simulator.checks.histories.linearizability import is_linearizable as is_linearizable
 from simharness.simulator.checks.histories.linearizability import (

@@ -25,6 +25,10 @@ from simharness.support.safe_repr import shown
 EVENT: Final = "Operation"
 INVOKE: Final = "invoke"
 ENDS: Final = ("ok", "fail", "unknown")
+TRANSACTION: Final = "transaction"
+"""The call of an operation whose argument is a list of steps, and whose result has an entry for each step."""
+_SHOWN_HEAD: Final = 2
+_SHOWN_TAIL: Final = 5
 
 
 Time = Any
@@ -64,10 +68,61 @@ class Operation(Struct, frozen=True, kw_only=True):
 
     def __str__(self) -> str:
         """Return the operation as a call: `x: put(k1, 7) -> ok`."""
-        given = ", ".join(str(value) or "''" for value in (self.key, self.argument) if value is not None)
         place = "" if self.member is None else f" at {self.member}"
-        outcome = "unknown" if self.end is None else self.result
-        return f"{self.client}{place}: {self.call}({given}) -> {'refused' if self.is_refused else outcome}"
+        outcome = "unknown" if self.end is None else format_value(self.result)
+        ending = f" -> {'refused' if self.is_refused else outcome}"
+        if _has_steps(self):
+            return f"{self.client}{place}: {self.call}({_format_steps(self)}){'' if self.is_ok else ending}"
+        given = ", ".join(format_value(value) or "''" for value in (self.key, self.argument) if value is not None)
+        return f"{self.client}{place}: {self.call}({given}){ending}"
+
+
+def is_step(step: object) -> bool:
+    """Tell whether a value has the shape of a transaction's step: `("append", key, value)` or `("read", key, None)`."""
+    match step:
+        case ("append", _, _) | ("read", _, None):
+            return True
+        case _:
+            return False
+
+
+def _has_steps(operation: Operation) -> bool:
+    """Tell whether an operation is a well-formed transaction. A user's model may give that call another meaning."""
+    steps = operation.argument
+    if operation.call != TRANSACTION or not isinstance(steps, list | tuple) or not all(map(is_step, steps)):
+        return False
+    return not operation.is_ok or (isinstance(operation.result, list | tuple) and len(operation.result) == len(steps))
+
+
+def _format_steps(operation: Operation) -> str:
+    texts = []
+    for position, (call, key, element) in enumerate(operation.argument):
+        if call == "append":
+            texts.append(f"append({key}, {format_value(element)})")
+        elif operation.is_ok:
+            result = operation.result[position]
+            texts.append(f"read({key}) -> {format_elements(() if result is None else result)}")
+        else:
+            texts.append(f"read({key})")
+    return ", ".join(texts)
+
+
+def format_value(value: object) -> str:
+    """Return `str(value)`, but show a tuple as the list that it was before `frozen`."""
+    return str(_with_lists(value))
+
+
+def _with_lists(value: Any) -> Any:
+    return [_with_lists(item) for item in value] if type(value) in (list, tuple) else value
+
+
+def format_elements(elements: object) -> str:
+    """Return the result of a transaction's read, without the middle of a long list."""
+    if not isinstance(elements, list | tuple) or len(elements) <= _SHOWN_HEAD + _SHOWN_TAIL + 1:
+        return format_value(elements)
+    head = format_value(elements[:_SHOWN_HEAD]).removesuffix("]")
+    tail = format_value(elements[-_SHOWN_TAIL:]).removeprefix("[")
+    return f"{head}, ..., {tail}"
 
 
 def normalize_history(history: Iterable[Operation]) -> list[Operation]:
