@@ -32,6 +32,7 @@ BENCHMARKS: dict[str, Callable[[Scale], list[Row]]] = {
     "run": processes.run,
     "mesh": processes.large_mesh,
     "histories": histories.histories,
+    "isolation": histories.isolation,
     "program_examples": examples.program_examples,
     "live": live.endings,
     "peers": peers.peers,

@@ -195,7 +195,7 @@ def _can_skip_writer(incoming: Edge, outgoing: Edge, transactions: Transactions)
 def _violation(anomaly: Anomaly, cycle: _Cycle, transactions: Transactions) -> Violation:
     if anomaly is Anomaly.G_SINGLE:
         anomaly = _variant_of_g_single(cycle)
-    description = "each of these transactions must precede the next, and the last must precede the first"
+    description = "these transactions form a cycle"
     if anomaly is Anomaly.LOST_UPDATE:
         description = (
             f"two transactions appended to {cycle[0].key}, and the later one had read it without the earlier append"

@@ -37,8 +37,8 @@ def _unknown_elements(history: KeyHistory) -> Iterator[Violation]:
 def _duplicate_elements(history: KeyHistory) -> Iterator[Violation]:
     for read in history.reads:
         if len(set(read.elements)) < len(read.elements):
-            [(element, count)] = Counter(read.elements).most_common(1)
-            description = f"{_read_shows(history, element)} {count} times, but it was appended once"
+            [(element, _)] = Counter(read.elements).most_common(1)
+            description = f"{_read_shows(history, element)} more than once, but it was appended only once"
             yield _violation(Anomaly.DUPLICATE_ELEMENT, description, history.writers[element], read.reader)
 
 

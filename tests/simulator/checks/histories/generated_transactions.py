@@ -109,12 +109,36 @@ def transaction(client, steps, results, start, end) -> Operation:
 
 
 def small_history(seed: int, *, has_final_read: bool) -> list:
-    """Return up to six transactions from a random store. In a third of the histories, one read is corrupted."""
-    rng = Random(seed)  # noqa: S311
-    shape = {"length": rng.randint(2, 5), "clients": rng.randint(1, 4), "keys": rng.randint(1, 3)}
-    history = played(rng, rng.choice(STORES), **shape, has_final_read=has_final_read)
+    """Return up to six transactions, from a random store or from none. In a quarter of the histories, one read is corrupted."""
+    rng = Random(seed)  # noqa: S311  # test data
     if rng.randrange(3) == 0:
+        history = _arbitrary(rng, has_final_read=has_final_read)
+    else:
+        shape = {"length": rng.randint(2, 5), "clients": rng.randint(1, 4), "keys": rng.randint(1, 3)}
+        history = played(rng, rng.choice(STORES), **shape, has_final_read=has_final_read)
+    if rng.randrange(4) == 0:
         _corrupt_a_read(rng, history)
+    return history
+
+
+def _arbitrary(rng: Random, *, has_final_read: bool) -> list:
+    """Give each key a random order, and each read a random prefix of it. This makes cycles that the stores rarely make."""
+    keys = range(rng.randint(2, 4))
+    plans = [
+        [rng.choice([("read", key, None), ("append", key, number)]) for key in rng.sample(keys, rng.randint(1, 2))]
+        for number in range(rng.randint(4, 5))
+    ]
+    orders = {}
+    for key in keys:
+        elements = [number for number, steps in enumerate(plans) if ("append", key, number) in steps]
+        orders[key] = tuple(rng.sample(elements, len(elements)))
+    history = []
+    for number, steps in enumerate(plans):
+        results = [orders[key][: rng.randint(0, len(orders[key]))] for _, key, _ in steps]
+        start = rng.randrange(4)
+        history.append(transaction(number, steps, results, start, start + rng.randrange(8)))
+    if has_final_read:
+        history.append(transaction("final", [("read", key, None) for key in keys], list(orders.values()), 20, 21))
     return history
 
 
