@@ -8,6 +8,7 @@ Example:
 
 from simharness.services.guest.workloads.calls import Call as Call
 from simharness.services.guest.workloads.calls import Refused as Refused
+from simharness.services.guest.workloads.list_append import ListAppend as ListAppend
 from simharness.services.guest.workloads.locks import Lock as Lock
 from simharness.services.guest.workloads.queues import Queue as Queue
 from simharness.services.guest.workloads.recording_client import RecordingClient as RecordingClient

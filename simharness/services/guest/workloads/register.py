@@ -2,17 +2,13 @@
 
 import random
 from collections.abc import Sequence
-from typing import Final
 
 from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.recording_client import RecordingClient
-from simharness.services.guest.workloads.workload import Workload
+from simharness.services.guest.workloads.workload import Workload, checked_keys
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.linearizability import MAX_STEPS, is_linearizable
 from simharness.simulator.checks.histories.operations import Operation
-from simharness.support.errors import ArgumentError
-
-KEYS: Final = ("x", "y")
 
 
 class Register(Workload):
@@ -41,7 +37,7 @@ class Register(Workload):
         Call("cas", ("key", "expected", "new"), returns=bool, is_optional=True),
     )
 
-    def __init__(self, keys: Sequence[object] = KEYS, *, max_steps: int = MAX_STEPS) -> None:
+    def __init__(self, keys: Sequence[object] = ("x", "y"), *, max_steps: int = MAX_STEPS) -> None:
         self._keys = checked_keys(keys, "sim.workloads.Register")
         self._max_steps = max_steps
 
@@ -65,14 +61,3 @@ class Register(Workload):
         """Check linearizability. A read without a result fits any order, so it is left out."""
         relevant = [operation for operation in history if operation.is_ok or operation.call != "read"]
         return is_linearizable(relevant, max_steps=self._max_steps)
-
-
-def checked_keys(keys: object, where: str) -> tuple[object, ...]:
-    """Return the option `keys` of a workload.
-
-    Raises:
-        ArgumentError: If it is not a list of keys.
-    """
-    if not isinstance(keys, list | tuple | range) or not keys:
-        raise ArgumentError(f"{where}(keys)", 'must be a list of keys, such as ["x", "y"]')
-    return tuple(keys)

@@ -1,4 +1,4 @@
-"""The base class of workloads, and helpers for their judgements.
+"""The base class of workloads, and helpers for its subclasses.
 
 A *member* is a peer that clients connect to. The *history* lists all operations, with their times and outcomes.
 """
@@ -12,6 +12,7 @@ from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.recording_client import RecordingClient
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import Operation
+from simharness.support.errors import ArgumentError
 
 
 class Workload(ABC):
@@ -54,6 +55,17 @@ class Workload(ABC):
 
         The operations are in the order of their start. Their times are in nanoseconds.
         """
+
+
+def checked_keys(keys: object, where: str) -> tuple[object, ...]:
+    """Return the option `keys` of a workload.
+
+    Raises:
+        ArgumentError: If it is not a list of keys.
+    """
+    if not isinstance(keys, list | tuple | range) or not keys:
+        raise ArgumentError(f"{where}(keys)", 'must be a list of keys, such as ["x", "y"]')
+    return tuple(keys)
 
 
 def successful(history: Iterable[Operation], call: str) -> list[Operation]:
