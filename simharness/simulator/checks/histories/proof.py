@@ -60,6 +60,8 @@ class Proof(NamedTuple):
     """The violation, in one sentence."""
     operations: Sequence[RecordedOperation]
     """A user's own workload may name none."""
+    history: Sequence[RecordedOperation]
+    """All operations of the run."""
     reasons: Sequence[str] = ()
     """For a cycle, why each operation must precede the next one, and the last operation the first."""
     is_partial: bool = False
@@ -80,12 +82,24 @@ class Proof(NamedTuple):
         reason_by_number = dict(enumerate(self.reasons, 1))
         for number, recorded in enumerate(self.operations, 1):
             lines.append(f"  {number}. {recorded.times:<{times_width}}  {recorded}")
+            writes = [other for other in self.history if _has_written(other.operation, recorded.operation)]
+            if len(writes) == 1 and writes[0] not in self.operations:  # it shows how old the value is
+                lines.append(f"       value from {writes[0].times}  {writes[0]}")
             if reason := reason_by_number.get(number):
                 next_number = number % len(self.operations) + 1
                 lines.append(f"       before {next_number}: {reason}")
         if self.is_partial:
             lines.append(f"  (there may be more operations: a verdict cites at most {MAX_EVIDENCE} events)")
         return lines
+
+
+def _has_written(write: Operation, read: Operation) -> bool:
+    """Tell whether the last argument of one operation is the result of another, on the same key."""
+    if read.argument is not None or read.result is None or write.key != read.key:
+        return False
+    return write.argument == read.result or (
+        isinstance(write.argument, tuple) and write.argument[-1:] == (read.result,)
+    )
 
 
 def recorded_operations(events: Sequence[Event]) -> list[RecordedOperation]:
@@ -120,8 +134,9 @@ def proof_of(verdict: Verdict, events: Sequence[Event]) -> Proof | None:
     references = [item.event_or_snapshot_ref.partition(":")[2] for item in verdict.evidence]  # events.ndjson:<number>
     cited = [int(number) for number in references if number]
     if verdict.kind in _NOTE_OF_CHECK:
-        operations = [recorded for recorded in recorded_operations(events) if recorded.is_among(cited)]
-        return Proof(_NOTE_OF_CHECK[verdict.kind], operations, is_partial=len(cited) == MAX_EVIDENCE)
+        history = recorded_operations(events)
+        operations = [recorded for recorded in history if recorded.is_among(cited)]
+        return Proof(_NOTE_OF_CHECK[verdict.kind], operations, history, is_partial=len(cited) == MAX_EVIDENCE)
 
     violation = None
     for event in events:
@@ -133,6 +148,7 @@ def proof_of(verdict: Verdict, events: Sequence[Event]) -> Proof | None:
 
 
 def _proof_of_workload(violation: Mapping[str, Any], events: Sequence[Event]) -> Proof:
-    operation_by_id = {recorded.invocation.event["id"]: recorded for recorded in recorded_operations(events)}
+    history = recorded_operations(events)
+    operation_by_id = {recorded.invocation.event["id"]: recorded for recorded in history}
     operations = [operation_by_id[operation_id] for operation_id in violation["operations"]]
-    return Proof(violation["note"], operations, violation["reasons"])
+    return Proof(violation["note"], operations, history, violation["reasons"])
