@@ -142,7 +142,7 @@ def is_test_event(kind: str) -> bool:
 
 def is_error_of_workload(event: Mapping[str, Any], violation: Mapping[str, Any]) -> bool:
     """Tell whether an event is the error with which a `WorkloadFailed` event has ended the test function."""
-    first_line, _, _ = violation["note"].partition("\n")
+    first_line, _, _ = str(violation.get("note")).partition("\n")
     return "ended_test" in event and str(event.get("error")).startswith(f"AssertionError: {first_line}")
 
 

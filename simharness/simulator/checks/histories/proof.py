@@ -149,6 +149,6 @@ def proof_of(verdict: Verdict, events: Sequence[Event]) -> Proof | None:
 
 def _proof_of_workload(violation: Mapping[str, Any], events: Sequence[Event]) -> Proof:
     history = recorded_operations(events)
-    operation_by_id = {recorded.invocation.event["id"]: recorded for recorded in history}
+    operation_by_id = {recorded.invocation.event.get("id"): recorded for recorded in history}
     operations = [operation_by_id[operation_id] for operation_id in violation["operations"]]
     return Proof(violation["note"], operations, history, violation["reasons"])
