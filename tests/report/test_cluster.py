@@ -132,6 +132,13 @@ def test_another_error_after_a_caught_violation_keeps_its_traceback():
     assert "  2.000 s  db-2: replaces db-1" in cluster_lines(history_of(run))
 
 
+def test_the_first_loss_of_data_ranks_above_nearer_faults():
+    loss = (1_500, "db-1", "ProgramDataLost", {"losses": ["'log' is gone"], "more": 0})
+    run = failed_run(*STORY, loss, violation(3, 2), error("AssertionError: a cycle"))
+    faults, *_ = history_of(run).sections
+    assert section_lines(faults, 3)[1] == "  1.500 s  db-1: (after the power cut, 'log' is gone)"
+
+
 def test_replicas_that_do_not_talk_are_not_a_cluster():
     run = failed_run(printed(5, "db-1", "ERROR"), error("KeyError: 7"))
     assert (members_of(run), history_of(run).sections) == ([], [])

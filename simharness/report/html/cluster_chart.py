@@ -122,7 +122,7 @@ class _Lane:
         text = cut(span.text, _MAX_LABEL_CHARS)
         inner_text = text_if_it_fits(text, length, padding=2 * _PADDING)
         label_x = None
-        label_width = text_width(text) + 2 * _PADDING
+        label_width = text_width(text) + 4 * _PADDING
         if needs_label and not inner_text:
             fits_after = x + length + label_width <= self._axis.right + RIGHT_MARGIN
             label_x = x + length if fits_after else x - label_width

@@ -15,6 +15,7 @@ from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.server_logs import telling_lines
 from simharness.report.story.timeline import distance_ns
 from simharness.simulator.checks.histories.operations import EVENT
+from simharness.simulator.process_formats.program_events import PROGRAM_DATA_LOST
 from simharness.simulator.process_formats.service_test import LEADER_NAMED, TEST_BEGAN, TEST_PEER
 from simharness.support.units import seconds
 
@@ -50,7 +51,9 @@ def members_of(run: RunReport) -> list[str]:
 
 
 def leaderships(run: RunReport) -> list[Leadership]:
-    """Return the leaders in order. Each lasts until the test notices the next one."""
+    """Return the leaders in order. Each lasts until the test notices the next one. A single server leads nothing."""
+    if len(members_of(run)) <= 1:
+        return []
     leaders: list[Leadership] = []
     for event in run.trace.of_kind(LEADER_NAMED):
         member = event.event["leader"]
@@ -95,7 +98,12 @@ def cluster_sections(
     def distance_from_proof(start_ns: int, stop_ns: int) -> int:
         return min(distance_ns(at_ns, start_ns, stop_ns) for at_ns in proof_ns)
 
-    fault_rows = [row._replace(rank=distance_from_proof(row.at_ns, row.at_ns)) for row in effects]
+    # The first loss of data after a write may be far from any operation, and still be the cause.
+    losses = [event for event in run.trace.of_kind(PROGRAM_DATA_LOST) if event.at_ns >= proof_ns[0]]
+    fault_rows = []
+    for row in effects:
+        is_first_loss = bool(losses) and row.order == losses[0].number
+        fault_rows.append(row._replace(rank=-1 if is_first_loss else distance_from_proof(row.at_ns, row.at_ns)))
     for fault in faults:
         targets = ", ".join(_with_role(run, leaders, peer, fault.start_ns) for peer in fault.targets)
         text = f"{fault.label}, until {seconds(fault.end_ns)}"

@@ -104,7 +104,7 @@ def _section_lines(section: Section, rows: Sequence[HistoryRow], *, is_brief: bo
         time = f"{_INDENT}{seconds(row.at_ns):>{time_width}}  "
         line = time + printable(f"{row.where}: {row.text}")
         if section.is_sample:
-            lines.append(cut(line, width, head=width))
+            lines.append(cut(line, width, head=width * 3 // 4))
         else:
             lines += wrap(line, width, subsequent_indent=" " * len(time) + _INDENT, break_on_hyphens=False)
     if len(rows) < len(section.rows) and not section.is_sample:

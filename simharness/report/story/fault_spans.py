@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 
 from simharness.simulator.process_formats.program_events import PROCESS_KINDS
+from simharness.simulator.process_formats.service_test import TEST_PEER
 from simharness.simulator.scenario.checks import Trace
 from simharness.simulator.scenario.fault_ends import ends
 from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, ProcessExit, ProcessSignal
@@ -67,7 +68,7 @@ def _targets(mutation: Mapping[str, Any]) -> tuple[str, ...]:
     if "peers_a" in mutation:
         return tuple(min(mutation["peers_a"], mutation["peers_b"], key=len))
     links = [(link["from"], link["to"]) for link in mutation.get("links", ())]
-    link_ends = dict.fromkeys(peer for link in links for peer in link)
+    link_ends = dict.fromkeys(peer for link in links for peer in link if peer != TEST_PEER)
     return tuple([peer for peer in link_ends if all(peer in link for link in links)])
 
 

@@ -30,8 +30,10 @@ _TOPICS: Final = (
     r"lost|timed out|too long|disconnect\w*",
     r"restart\w*|recover\w*|restor\w*|replay\w*|truncat\w*|discard\w*|f?sync|synchroniz\w*",
 )
-# A word beside a dot or a slash is part of a name, as in `quorum.Leader`.
-_TOPIC_PATTERNS: Final = tuple(re.compile(rf"(?<![\w./])(?:{topic})(?!\w|[./]\w)", re.IGNORECASE) for topic in _TOPICS)
+# A word beside a dot or a slash is part of a name, as in `quorum.Leader`. A word before ` =` is a setting.
+_TOPIC_PATTERNS: Final = tuple(
+    re.compile(rf"(?<![\w./])(?:{topic})(?!\w|[./]\w| =)", re.IGNORECASE) for topic in _TOPICS
+)
 _PREFIXES: Final = (
     re.compile(r".{0,40}?\d\d:\d\d:\d\d\S*\s+"),
     re.compile(r".{0,100}?[\]\s](?=(?:DEBUG|INFO|WARN|WARNING|ERROR|FATAL)\b)"),
