@@ -64,8 +64,11 @@ def brief_report(failure: Failure, session: Session, history: History | None, *,
         body = _fit_trial(evidence, trial, ROWS - height(opening + ending))
     else:
         sections = [without_library_frames(evidence), steps, _faults(failure, history, is_brief=True)]
-        room = ROWS - height(opening + ending)
-        body = _fit_sections(sections, _cluster_sections(history), _causes(failure, history), room)
+        cluster = _cluster_sections(history)
+        causes = _causes(failure, history)
+        if cluster:  # the screen has no room to list the faults twice
+            causes = causes._replace(rows=[row for row in causes.rows if row.style != "fault"])
+        body = _fit_sections(sections, cluster, causes, ROWS - height(opening + ending))
     return without_controls("\n".join([*opening, *body, *ending]))
 
 

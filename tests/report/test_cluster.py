@@ -1,6 +1,7 @@
 """The report of a cluster's failure and of a failed history: proof, faults, leaders, log lines and timeline."""
 
 import re
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
@@ -130,6 +131,13 @@ def test_another_error_after_a_caught_violation_keeps_its_traceback():
     assert run.first_failure.proof is None
     assert "  Traceback" in run.first_failure.report
     assert "  2.000 s  db-2: replaces db-1" in cluster_lines(history_of(run))
+
+
+def test_log_lines_replace_the_events_that_led_to_another_error():
+    run = failed_run(*STORY, error("KeyError: 7"))
+    calls = [SimpleNamespace(after=(), host="test", at_ns=0)]
+    run = run._replace(calls=calls, call_of={event.number: 0 for event in run.trace.events})
+    assert {row.style for row in history_of(run).rows} == {"fault", "broken"}
 
 
 def test_the_first_loss_of_data_ranks_above_nearer_faults():

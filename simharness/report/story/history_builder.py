@@ -84,6 +84,8 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
     else:
         rows.update(row._replace(rank=LISTED_INFLUENCES) for row in _related_rows(timeline, cited))
     influences = _choose_influences(timeline, failed_ns, has_requests=bool(requests))
+    if sections:  # the log lines replace the events
+        influences = [influence for influence in influences if isinstance(influence.record, Message)]
     for rank, influence in enumerate(influences, 1):
         if influence.record not in cited and not _is_fault_effect(influence.record):
             rows.add(_influence_row(timeline, influence)._replace(rank=rank))
