@@ -49,10 +49,8 @@ class ListAppend(Workload):
 
     def step(self, client: RecordingClient) -> None:
         """Run a transaction of random reads and appends."""
-        steps = []
-        for key in random.choices(self._keys, k=random.randint(1, _MAX_STEPS)):
-            steps.append(("read", key, None) if random.getrandbits(1) else ("append", key, client.unique_value()))
-        _run(client, steps)
+        keys = random.choices(self._keys, k=random.randint(1, _MAX_STEPS))
+        _run(client, [_random_step(client, key) for key in keys])
 
     def finish(self, client: RecordingClient) -> bool:
         """Read all keys, and return whether they have every committed append."""
@@ -71,6 +69,10 @@ class ListAppend(Workload):
                 note = f"a committed append is lost: {key} lacks {value} at {final_read.member}"
                 return violation(note, writer, final_read)
         return judgement
+
+
+def _random_step(client: RecordingClient, key: object) -> tuple[str, object, int | None]:
+    return ("read", key, None) if random.getrandbits(1) else ("append", key, client.unique_value())
 
 
 def _run(client: RecordingClient, steps: Sequence[tuple[str, object, int | None]]) -> None:

@@ -42,13 +42,13 @@ class Register(Workload):
         self._max_steps = max_steps
 
     def step(self, client: RecordingClient) -> None:
-        """Read half of the time. Otherwise write, or replace the value that was just read."""
+        """Read, write, or replace the value that was just read. A write without a read may hide the loss of an earlier one."""
         key = random.choice(self._keys)
-        if random.getrandbits(1):
-            client.read(key)
-        elif hasattr(client, "cas") and random.getrandbits(1) and (value := client.read(key)) is not None:
+        action = random.choice(("read", "write", "replace"))
+        value = None if action == "write" else client.read(key)
+        if action == "replace" and value is not None and hasattr(client, "cas"):
             client.cas(key, value, client.unique_value())
-        else:
+        elif action != "read":
             client.write(key, client.unique_value())
 
     def finish(self, client: RecordingClient) -> bool:

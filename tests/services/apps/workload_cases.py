@@ -1,0 +1,207 @@
+"""Test functions with workloads. `tests/services/workloads/test_runs.py` runs them."""
+
+import time
+from contextlib import contextmanager, nullcontext
+from functools import partial
+
+from hypothesis import settings
+from hypothesis import strategies as st
+
+import simharness as sim
+from tests.services.apps.toy_store import LEASE_SECONDS, AsyncClient, Client
+
+_COMMAND = "python -m tests.services.apps.toy_store"
+CORRECT = sim.system(db=sim.service(_COMMAND, ready="ready"))
+FORGETFUL = sim.system(db=sim.service(f"{_COMMAND} forgets", ready="ready"))
+THREE = sim.system(db=sim.service(_COMMAND, ready="ready", replicas=3))
+WORKLOADS = {
+    "register": (sim.workloads.Register(), Client),
+    "async": (sim.workloads.Register(), AsyncClient),
+    "set": (sim.workloads.Set(), Client),
+    "queue": (sim.workloads.Queue(in_order=True), Client),
+    "lock": (sim.workloads.Lock(LEASE_SECONDS), Client),
+    "watch": (sim.workloads.Watch(), Client),
+    "list-append": (sim.workloads.ListAppend("strict serializable"), Client),
+}
+
+
+@contextmanager
+def restart_at_the_end(world):
+    yield
+    world.restart("db", down_seconds=1)
+    time.sleep(2)
+
+
+@sim.test(CORRECT, name=st.just(""))
+def restarts_correct(world, name):
+    world.check_workload(*WORKLOADS[name], faults=restart_at_the_end(world), seconds=2, timeout_seconds=1)
+
+
+@sim.test(FORGETFUL, name=st.just(""))
+def restarts_forgetful(world, name):
+    options = {"seconds": 2, "timeout_seconds": 1, "recovery_seconds": 5}
+    world.check_workload(*WORKLOADS[name], faults=restart_at_the_end(world), **options)
+
+
+@sim.test(CORRECT)
+def searches_correct(world, name):
+    world.check_workload(*WORKLOADS[name])
+
+
+@settings(max_examples=20)
+@sim.test(FORGETFUL)
+def searches_forgetful(world):
+    world.check_workload(sim.workloads.Set(), Client, faults=world.faults(sim.fault.Restart), seconds=1)
+
+
+class Pings(sim.workloads.Workload):
+    calls = (sim.workloads.Call("read_all"),)
+
+    def __init__(self, verdict=None):
+        self.verdict = verdict
+
+    def step(self, client):
+        client.read_all()
+
+    def finish(self, client):
+        client.read_all()
+        return True
+
+    def judge(self, history):
+        return self.verdict
+
+
+class Elected(Client):
+    """db-1 always claims to lead. db-2 also does, during its second second."""
+
+    began = None
+
+    def __init__(self, member):
+        super().__init__(member)
+        self.member = member
+        Elected.began = Elected.began or time.monotonic()
+
+    def is_leader(self):
+        return self.member == "db-1" or (self.member == "db-2" and 1 < time.monotonic() - self.began < 2)
+
+
+@sim.test(THREE)
+def names_leaders(world):
+    world.check_workload(Pings(), Elected)
+
+
+@contextmanager
+def outage(world, *, ends):
+    world.kill("db")
+    yield
+    if ends:
+        world.start("db")
+
+
+class ReadsOnly(Client):
+    """It refuses all writes, except during the warm-up."""
+
+    is_broken = False
+
+    def write(self, key, value):
+        if self.is_broken:
+            raise sim.workloads.Refused("read-only")
+        super().write(key, value)
+
+
+@contextmanager
+def breaking(client_class):
+    client_class.is_broken = True
+    yield
+
+
+class BrokenByFaults(Client):
+    is_broken = False
+
+    def write(self, key, value):
+        if self.is_broken:
+            {}["leader"]
+        super().write(key, value)
+
+
+class BrokenAfterTimeout(Client):
+    is_broken = False
+
+    def write(self, key, value):
+        if self.is_broken:
+            time.sleep(1.5)
+            assert value < 0, "too late"
+        super().write(key, value)
+
+
+def variant(**methods):
+    """Return a client class of the register in which methods are replaced, or removed with None."""
+    members = {name: vars(Client)[name] for name in ("__init__", "ask", "read", "write")} | methods
+    return type("Store", (), {name: member for name, member in members.items() if member is not None})
+
+
+def refuse(*_):
+    raise ConnectionRefusedError("wrong port")
+
+
+def check(world, workload=None, client=Client, **options):
+    options = {"seconds": 1, "timeout_seconds": 1, "recovery_seconds": 3} | options
+    world.check_workload(workload or sim.workloads.Register(), client, **options)
+
+
+def twice(world):
+    check(world, faults=nullcontext())
+    check(world)
+
+
+def inside_a_block(world):
+    with world.faults():
+        check(world)
+
+
+def with_client(**methods):
+    return partial(check, client=variant(**methods))
+
+
+MISTAKES = {
+    "Store lacks the method `read(self, key)`, which the workload calls. Did you mean `raed`?": with_client(
+        read=None, raed=Client.read
+    ),
+    "Store.is_leeder looks like a typo, and would never be called": with_client(is_leeder=lambda self: True),
+    "Store.write must be a method `write(self, key, value)`": with_client(write=lambda self, value: None),
+    "Store.write must be a method `write(self, key, value)`, without `yield`": with_client(
+        write=lambda self, key, value: (yield)
+    ),
+    "Store needs `def __init__(self, member)`": with_client(__init__=lambda self: None),
+    "AttributeError: 'Store' object has no attribute 'aks'": with_client(write=lambda self, key, value: self.aks()),
+    "AttributeError: 'Store' object has no attribute 'role'": with_client(is_leader=lambda self: self.role),
+    "Store.read must return int | None, not 'None'": with_client(read=lambda self, key: str(None)),
+    "returns an awaitable": with_client(write=lambda self, key, value: AsyncClient.write(self, key, value)),
+    "no `write` has succeeded even without faults. The last error: ConnectionRefusedError: wrong port (at db)": with_client(
+        write=refuse
+    ),
+    "db does not answer the final reads even without faults": with_client(connect=refuse),
+    "must be a class, or a `functools.partial` of one": partial(check, client=lambda member: None),
+    "must be an instance of a workload": partial(check, workload=sim.workloads.Register),
+    "`judge` must return a `sim.checks.Judgement`": partial(check, workload=Pings(verdict=False)),
+    "no such service": partial(check, members="bd"),
+    "must be an integer of at least 1": partial(check, clients=0),
+    "must be a positive number": partial(check, seconds=0),
+    "must be a context manager": partial(check, faults=sim.fault.Partition),
+    "call it once": twice,
+    "outside `world.faults`": inside_a_block,
+}
+OUTCOMES = {
+    "never recovers": lambda world: check(world, faults=outage(world, ends=False)),
+    "refuses all writes": lambda world: check(world, client=ReadsOnly, faults=breaking(ReadsOnly)),
+    "has a bug under faults": lambda world: check(world, client=BrokenByFaults, faults=breaking(BrokenByFaults)),
+    "has a bug after its timeout": lambda world: check(
+        world, client=BrokenAfterTimeout, faults=breaking(BrokenAfterTimeout), seconds=4
+    ),
+    "gives up": partial(check, workload=sim.workloads.Register(max_steps=1)),
+}
+
+
+@sim.test(CORRECT, name=st.just(""))
+def runs_a_case(world, name):
+    (MISTAKES | OUTCOMES)[name](world)

@@ -1,0 +1,1 @@
+"""Tests of `world.check_workload`."""
