@@ -65,6 +65,10 @@ class Store:
         self.token += 1
         return self.token
 
+    def next_token(self):
+        self.token += 1
+        return self.token
+
     def release(self, token):
         if token == self.token:
             self.locked_until = 0
@@ -145,6 +149,9 @@ class Client:
     def acquire(self):
         self.token = self.ask("acquire")
         return self.token
+
+    def next_token(self):
+        return self.ask("next_token")
 
     def release(self):
         self.ask("release", self.token)

@@ -14,7 +14,29 @@ _COMMAND = "python -m tests.services.apps.toy_store"
 CORRECT = sim.system(db=sim.service(_COMMAND, ready="ready"))
 FORGETFUL = sim.system(db=sim.service(f"{_COMMAND} forgets", ready="ready"))
 THREE = sim.system(db=sim.service(_COMMAND, ready="ready", replicas=3))
+
+
+class UniqueTokens(sim.workloads.Workload):
+    calls = (sim.workloads.Call("next_token", returns=int),)
+
+    def step(self, client):
+        client.next_token()
+
+    def finish(self, client):
+        client.next_token()
+        return True  # the member is up to date
+
+    def judge(self, history):
+        first_with = {}
+        for operation in history:
+            if operation.is_ok and first_with.setdefault(operation.result, operation) is not operation:
+                proof = (first_with[operation.result], operation)
+                return sim.checks.Judgement("Fail", "a token is given out twice", proof)
+        return sim.checks.Judgement("Pass", "all tokens differ")
+
+
 WORKLOADS = {
+    "own": (UniqueTokens(), Client),
     "register": (sim.workloads.Register(), Client),
     "async": (sim.workloads.Register(), AsyncClient),
     "set": (sim.workloads.Set(), Client),

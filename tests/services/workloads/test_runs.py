@@ -39,6 +39,7 @@ def test_a_correct_store_passes_through_a_restart(name):
 
 
 NOTES = {
+    "own": "a token is given out twice",
     "register": "",
     "async": "",
     "set": "an acknowledged write is lost at db",

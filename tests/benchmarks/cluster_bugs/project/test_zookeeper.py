@@ -3,7 +3,9 @@ from kazoo.client import KazooClient
 import simharness as sim
 
 SERVER = "java -XX:TieredStopAtLevel=1 -cp /usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar"
-START = f"mkdir -p data; echo ${{PEER#zk-}} > data/myid; {SERVER} org.apache.zookeeper.server.quorum.QuorumPeerMain zoo.cfg"
+START = (
+    f"mkdir -p data; echo ${{PEER#zk-}} > data/myid; {SERVER} org.apache.zookeeper.server.quorum.QuorumPeerMain zoo.cfg"
+)
 
 
 class ZooKeeper:
