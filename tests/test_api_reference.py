@@ -115,10 +115,11 @@ def test_an_example_works(name: str, project: Path) -> None:
 
 @pytest.mark.slow
 def test_the_examples_of_service_tests_pass(project: Path) -> None:
-    """Each runs once, with real services. The examples of the methods of `World` form one test function, but for two."""
+    """Each runs once, with real services. The examples of the methods of `World` form one test function, but for three."""
     alone = "World.check_consistency"  # it allows no other block in its test
     with_own_system = "World.run"
-    combined = [name for name in IN_A_SERVICE_TEST if name not in (alone, with_own_system)]
+    with_redis = "World.check_workload"
+    combined = [name for name in IN_A_SERVICE_TEST if name not in (alone, with_own_system, with_redis)]
     body = indent("".join(code(DOCSTRINGS[name]) for name in combined), "    ")
     head = "import simharness as sim\nfrom hypothesis import strategies as st\n"
     files = {
@@ -128,6 +129,8 @@ def test_the_examples_of_service_tests_pass(project: Path) -> None:
     if not what_is_missing((), ()):
         files["check_example.py"] = files["world_example.py"].replace(body, indent(code(DOCSTRINGS[alone]), "    "))
         files["run_example.py"] = head + code(DOCSTRINGS[with_own_system])
+    if not what_is_missing(("redis-server",), ("redis",)):
+        files["workload_example.py"] = head + code(DOCSTRINGS[with_redis])
     for file, text in files.items():
         project.joinpath(file).write_text(text, "utf-8")
         for function in findall(r"def (test_\w+)", text):

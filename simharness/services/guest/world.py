@@ -473,9 +473,17 @@ class World:
             ServiceNotReadyError: If a member does not answer the final reads.
 
         Example:
-            >>> @sim.test(sim.system(db=sim.etcd(replicas=3)))
-            ... def test_register(world):
-            ...     world.check_workload(sim.workloads.Register(), client=Etcd, faults=world.faults(sim.fault.Partition))
+            >>> import redis
+            >>> class Client:
+            ...     def __init__(self, member):
+            ...         self.redis = redis.Redis(member)
+            ...     def add(self, value):
+            ...         self.redis.sadd("set", value)
+            ...     def read_all(self):
+            ...         return [int(value) for value in self.redis.smembers("set")]
+            >>> @sim.test(sim.system(db=sim.redis("appendonly yes")))
+            ... def test_no_write_is_lost(world):
+            ...     world.check_workload(sim.workloads.Set(), Client, faults=world.faults(sim.fault.Restart))
         """
         with refusing_mistakes():
             if not self._has_begun or self._has_workload or self._has_open_block:

@@ -2,9 +2,9 @@ import psycopg
 
 import simharness as sim
 
-TABLE = "psql -c 'create table lists (key text primary key, elements int[])'"
-APPEND = "insert into lists values (%s, array[%s::int]) on conflict (key) do update set elements = lists.elements || excluded.elements"
-READ = "select (select elements from lists where key = %s)"
+TABLE = "psql -c 'create table lists (key text primary key, list int[])'"
+APPEND = "insert into lists values (%s, array[%s]) on conflict (key) do update set list = lists.list || excluded.list"
+READ = "select (select list from lists where key = %s)"
 
 
 class Postgres:
