@@ -258,6 +258,7 @@ def test_register(world):
 
 
 @pytest.mark.slow
+@pytest.mark.nightly
 def test_pytest_reports_a_workload_without_a_traceback(tmp_path):
     done = run_pytest(project(tmp_path, store=STORE, test_store=TEST), "-q", "--hypothesis-seed=1")
     brief = done.stdout.partition("_ test_register _")[2]
