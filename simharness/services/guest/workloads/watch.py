@@ -60,12 +60,12 @@ class Watch(Workload):
         return all(publish.argument in seen for publish in successful(history, "publish"))
 
     def judge(self, history: Sequence[Operation]) -> Judgement:
-        """Check the events of each subscriber, and then compare the subscribers."""
+        """Check the events of each subscriber, compare the subscribers, and look for writes that they all miss."""
         subscribers = dict.fromkeys(watch.client for watch in successful(history, "watch"))
         streams = {subscriber: _events_of(history, subscriber) for subscriber in subscribers}
         violations = [_wrong_event(history, events) for events in streams.values()]
-        violations += [_missed_write(history, subscriber, events) for subscriber, events in streams.items()]
         violations += [_divergence(history, first, second) for first, second in combinations(streams.values(), 2)]
+        violations += [_missed_write(history, subscriber, events) for subscriber, events in streams.items()]
         passed = Judgement("Pass", f"{len(streams)} subscribers see all acknowledged writes in one order")
         return next((judgement for judgement in violations if judgement is not None), passed)
 
