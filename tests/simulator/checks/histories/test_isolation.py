@@ -154,6 +154,15 @@ def test_a_cycle_omits_the_writers_in_between() -> None:
     ]
 
 
+def test_a_cycle_lists_no_transaction_twice(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The only cycle through the first transaction that snapshot isolation forbids visits the second transaction twice."""
+    monkeypatch.setattr("simharness.simulator.checks.histories.cycles._MAX_CANDIDATES", 1)
+    history = parse("e=1 t=", "t+1 d=1 e=", "e+1", "t=1 b=", "b+1", "b=1 d=", "d+1")
+    judgement = is_isolated(history, SNAPSHOT)
+    assert judgement.note.startswith(Anomaly.G_NONADJACENT.title)
+    assert [operation.client for operation in judgement.operations] == ["c1", "c3", "c4", "c5", "c6"]
+
+
 def test_a_transaction_from_events_is_readable() -> None:
     steps = [["read", "x", None], ["read", "y", None], ["append", "y", 3]]
     invoke = {"kind": "Operation", "type": "invoke", "call": "transaction", "member": "db", "argument": steps}
