@@ -44,7 +44,7 @@ _INDENT: Final = " " * LABEL_WIDTH
 
 # These patterns pick lines from the event log without parsing every line as JSON.
 _PROGRAM_REPORT_EVENT: Final = re.compile(
-    rb'\{"kind":"(Program|Mutation"|%s)' % f"{TEST_BEGAN}|{STATE_COMPARED}|{WORKLOAD_FAILED}".encode()
+    rb'\{"kind":"(Program|Mutation"|%s)' % f"{TEST_BEGAN}|{STATE_COMPARED}".encode()
 )
 _PROOF_EVENT: Final = re.compile(rb'\{"kind":"(%s)"' % f"{OPERATION}|{WORKLOAD_FAILED}|{PROGRAM_FAILED}".encode())
 _IGNORED_ERROR_EVENT: Final = re.compile(rb'\{"kind":"(%s)"' % "|".join(IGNORED_KINDS).encode())

@@ -102,7 +102,7 @@ def test_a_workload_has_its_proof_and_then_faults_leaders_and_logs():
         "a cycle",
         "proof:",
         "  1. 3.000 s to 3.010 s  c2 at db-1: read(x) -> 1",
-        "       value from 0.500 s to 0.510 s  c3 at db-1: cas(x, [0, 1]) -> True",
+        "       same value: 0.500 s to 0.510 s  c3 at db-1: cas(x, [0, 1]) -> True",
         "       before 2: it missed 2",
         "  2. 2.500 s to 2.600 s  c0 at db-2: write(x, 2) -> unknown (timed out)",
         "       before 1: it ended first",

@@ -21,6 +21,8 @@ class ErrorMark(enum.Enum):
     """A task or future still held the error, unread, when the program was stopped."""
     ENDED_TEST = enum.auto()
     """The error propagated out of a service test's function."""
+    WORKLOAD_VERDICT = enum.auto()
+    """`world.check_workload` has raised the error, just after its `WorkloadFailed` event."""
 
 
 class _Attributes(dict[str, Any]):

@@ -29,6 +29,7 @@ from simharness.simulator.process_formats.program_events import (
     WorkerState,
     symptom_field,
 )
+from simharness.simulator.process_formats.service_test import IS_WORKLOAD_VERDICT
 from simharness.support.raised import Raised
 
 _UNREAD_SUFFIX: Final = " (unread)"
@@ -192,6 +193,8 @@ def _describe_error(
         fields["unknown_class"] = class_name
     if has_mark(error, ErrorMark.ENDED_TEST):
         fields["ended_test"] = True
+    if has_mark(error, ErrorMark.WORKLOAD_VERDICT):
+        fields[IS_WORKLOAD_VERDICT] = True
     return fields
 
 

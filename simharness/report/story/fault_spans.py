@@ -20,7 +20,13 @@ from simharness.simulator.scenario.fault_ends import ends
 from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, ProcessExit, ProcessSignal
 from simharness.support.units import seconds
 
-_FAULT_LABELS: Final = {"partition": "network cut", "peer_kill": "down", "peer_pause": "paused", "peer_slow": "slow"}
+_FAULT_LABELS: Final = {
+    "relay_buffer": "delay",
+    "partition": "network cut",
+    "peer_kill": "down",
+    "peer_pause": "paused",
+    "peer_slow": "slow",
+}
 _SIGKILL: Final = 9
 _MAX_NAMES: Final = 4
 

@@ -8,9 +8,8 @@ runs the test many times with different seeds and faults, and each run is an *ex
 The `services` package implements all this. Field and event names here are part of the file formats.
 """
 
-from collections.abc import Mapping
 from enum import StrEnum
-from typing import Any, Final, Literal
+from typing import Final, Literal
 
 import msgspec
 
@@ -67,6 +66,8 @@ WORKLOAD_FAILED: Final = "WorkloadFailed"
 - `operations`: the `id` of each operation that proves it, as in the `Operation` events of the test peer.
 - `reasons`: for a cycle, why each of them must precede the next one. Otherwise it is empty.
 """
+IS_WORKLOAD_VERDICT: Final = "is_workload_verdict"
+"""The field that marks the `ProgramFailed` event which follows from a `WorkloadFailed` event."""
 FAULT_INJECTED: Final = "FaultInjected"
 """The test injected `fault` by hand. The record of the mutation does not say who asked for it."""
 EVENTS_READ: Final = "EventsRead"
@@ -138,12 +139,6 @@ def is_test_event(kind: str) -> bool:
         STATE_COMPARED,
         INTERACTION,
     )
-
-
-def is_error_of_workload(event: Mapping[str, Any], violation: Mapping[str, Any]) -> bool:
-    """Tell whether an event is the error with which a `WorkloadFailed` event has ended the test function."""
-    first_line, _, _ = str(violation.get("note")).partition("\n")
-    return "ended_test" in event and str(event.get("error")).startswith(f"AssertionError: {first_line}")
 
 
 class VisitedLine(msgspec.Struct, kw_only=True):

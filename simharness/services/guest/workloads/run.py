@@ -20,6 +20,7 @@ from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import Any, Final, NoReturn
 
+from simharness.processes.guest.error_marks import ErrorMark, add_mark
 from simharness.processes.guest.unmocked import sleep
 from simharness.processes.shared.frames import failing_line, lines_of
 from simharness.services.guest.attempts import growing_pauses
@@ -237,8 +238,7 @@ class WorkloadRun:
     def _fail_to_recover(self, member: str, symptom: str) -> NoReturn:
         note = f"{self._settings.recovery_seconds} s after the faults, {member} {symptom}"
         at_member = [operation for operation in self._recorder.operations if operation.member == member]
-        self._record_failure(Judgement("Fail", note, tuple(at_member[-1:])))
-        raise ServiceNotReadyError(note)
+        self._fail(Judgement("Fail", note, tuple(at_member[-1:])), ServiceNotReadyError)
 
     def _judge(self) -> Judgement | None:
         """Return the workload's judgement, unless it is a `Fail`."""
@@ -249,10 +249,13 @@ class WorkloadRun:
             rule = f"`judge` must return a `sim.checks.Judgement`, or use `assert`. It returns {shown(judgement)}"
             raise ArgumentError(WHERE, rule)
         if judgement.outcome == "Fail":
-            self._record_failure(judgement)
-            raise AssertionError(judgement.note)
+            self._fail(judgement, AssertionError)
         return judgement
 
-    def _record_failure(self, judgement: Judgement) -> None:
+    def _fail(self, judgement: Judgement, error_class: type[Exception]) -> NoReturn:
+        """Record the proof for the report, and raise. Failures with different error classes are shrunk separately."""
         ids = self._recorder.ids_of(judgement.operations)
         record(WORKLOAD_FAILED, note=judgement.note, operations=ids, reasons=judgement.reasons)
+        error = error_class(judgement.note)
+        add_mark(error, ErrorMark.WORKLOAD_VERDICT)
+        raise error

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from simharness.simulator.checks.histories.linearizability import NOT_LINEARIZABLE, NOT_SEQUENTIALLY_CONSISTENT
 from simharness.simulator.checks.histories.operations import EVENT, INVOKE, Operation, frozen, read_operations
 from simharness.simulator.checks.named_check import MAX_EVIDENCE
-from simharness.simulator.process_formats.service_test import WORKLOAD_FAILED, is_error_of_workload
+from simharness.simulator.process_formats.service_test import IS_WORKLOAD_VERDICT, WORKLOAD_FAILED
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.checks import Event
 from simharness.support.units import seconds
@@ -82,9 +82,9 @@ class Proof(NamedTuple):
         reason_by_number = dict(enumerate(self.reasons, 1))
         for number, recorded in enumerate(self.operations, 1):
             lines.append(f"  {number}. {recorded.times:<{times_width}}  {recorded}")
-            writes = [other for other in self.history if _has_written(other.operation, recorded.operation)]
+            writes = [other for other in self.history if _passes_result_of(other.operation, recorded.operation)]
             if len(writes) == 1 and writes[0] not in self.operations:  # it shows how old the value is
-                lines.append(f"       value from {writes[0].times}  {writes[0]}")
+                lines.append(f"       same value: {writes[0].times}  {writes[0]}")
             if reason := reason_by_number.get(number):
                 next_number = number % len(self.operations) + 1
                 lines.append(f"       before {next_number}: {reason}")
@@ -93,7 +93,7 @@ class Proof(NamedTuple):
         return lines
 
 
-def _has_written(write: Operation, read: Operation) -> bool:
+def _passes_result_of(write: Operation, read: Operation) -> bool:
     """Tell whether the last argument of one operation is the result of another, on the same key."""
     if read.argument is not None or read.result is None or write.key != read.key:
         return False
@@ -142,7 +142,7 @@ def proof_of(verdict: Verdict, events: Sequence[Event]) -> Proof | None:
     for event in events:
         if event.kind == WORKLOAD_FAILED:
             violation = event.event
-        elif violation and event.number in cited and is_error_of_workload(event.event, violation):
+        elif violation and event.number in cited and IS_WORKLOAD_VERDICT in event.event:
             return _proof_of_workload(violation, events) if event.at_ns == verdict.failed_at_ns else None
     return None
 

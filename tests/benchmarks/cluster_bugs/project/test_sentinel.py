@@ -6,7 +6,7 @@ SETTINGS = ("resolve-hostnames yes", "monitor main redis-1 6379 2", "down-after-
 CONFIGURE = "touch sentinel.conf" + "".join(f"; echo sentinel {line} >> sentinel.conf" for line in SETTINGS)
 SENTINEL = sim.service("redis-server sentinel.conf --sentinel", replicas=3, ready=26379, setup=CONFIGURE, after="redis")
 FOLLOW = "touch redis-1.conf; echo replicaof redis-1 6379 > redis-2.conf"
-SERVER = "redis-server $PEER.conf --protected-mode no --appendonly yes --appendfsync always"
+SERVER = "redis-server $PEER.conf --protected-mode no --appendonly yes --repl-diskless-sync-delay 0"
 
 
 class Redis:

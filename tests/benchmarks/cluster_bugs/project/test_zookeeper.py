@@ -1,18 +1,24 @@
+from functools import cache
+
 from kazoo.client import KazooClient
 
 import simharness as sim
 
-SERVER = "java -XX:TieredStopAtLevel=1 -cp /usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar"
-START = (
-    f"mkdir -p data; echo ${{PEER#zk-}} > data/myid; {SERVER} org.apache.zookeeper.server.quorum.QuorumPeerMain zoo.cfg"
-)
+JARS = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar"
+JAVA = f"java -XX:-UsePerfData -XX:TieredStopAtLevel=1 -cp {JARS} org.apache.zookeeper.server.quorum.QuorumPeerMain"
+START = f"mkdir -p data; echo ${{PEER#zk-}} > data/myid; {JAVA} zoo.cfg"
+
+
+@cache  # a session outlives the timeout of a call, as in production
+def session(member):
+    zk = KazooClient(member, timeout=30, connection_retry={"max_tries": -1, "max_delay": 1})
+    zk.start()
+    return zk
 
 
 class ZooKeeper:
     def __init__(self, member):
-        self.zk = KazooClient(member, timeout=30)
-        self.zk.start()
-        self.zk.ensure_path("/x")
+        self.zk = session(member)
 
     def read(self, key):
         self.zk.sync(key)
@@ -24,10 +30,7 @@ class ZooKeeper:
     def is_leader(self):
         return "Mode: leader" in self.zk.command(b"srvr")
 
-    def close(self):
-        self.zk.stop()
 
-
-@sim.test(sim.system(zk=sim.service(START, replicas=3, ready=2181, files={"zoo.cfg": "zoo.cfg"})))
+@sim.test(sim.system(zk=sim.service(START, replicas=3, ready="broadcast", files={"zoo.cfg": "zoo.cfg"})))
 def test_register(world):
-    world.check_workload(sim.workloads.Register(keys=["/x"]), ZooKeeper)
+    world.check_workload(sim.workloads.Register(keys=["/"]), ZooKeeper)
