@@ -12,6 +12,7 @@ import simharness as sim
 from simharness.search.session_options import KINDS
 from simharness.simulator.hosts.kind import JsonKind
 from simharness.simulator.run import simulate
+from simharness.support.errors import InputError
 
 JSON = st.recursive(
     st.none() | st.booleans() | st.integers(-(2**53), 2**53) | st.text(max_size=9),
@@ -105,3 +106,10 @@ def test_a_message_names_its_sender(topology: Any) -> None:
     run = simulate(replace(scenario, duration_ns=10**9), KINDS)
     names = [line.event["names"] for line in run.trace.events if line.kind == "Got"]
     assert sorted(names) == [[peer, peer] for peer in "aabbcc"]
+
+
+def test_the_class_of_a_host_is_told_to_get_a_kind() -> None:
+    with pytest.raises(InputError, match=rf'ECHO = sim.JsonKind\("{__name__}:ECHO", Echo\)'):
+        find(sim.meshes({Echo: 2}), lambda _: True)
+    with pytest.raises(InputError, match="give an instance of it"):
+        find(sim.meshes({JsonKind: 2}), lambda _: True)
