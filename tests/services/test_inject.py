@@ -56,7 +56,7 @@ def test_a_pass_counts_faults_by_hand(tmp_path: Path, workers: str) -> None:
     project(tmp_path, test_hand="from tests.services.apps.injected import stalls_and_restarts as test_hand")
     done = run_pytest(tmp_path, "-q", "-n", workers, "--sim-jobs=1", "--sim-examples=2", "--sim-json=results.json")
     assert (
-        "2 examples, 2 with a fault. No fault point was found for a single fault.\n"
+        "2 examples, 2 with a fault. The search added no faults: the test has no `with world.faults():`, or never reached it.\n"
         "  Hit: peer_kill 2 (once 2), restart 2 (api-2 2), stall 2 (api-1 2).\n"
         "  Not tried: message_loss, which had no effect.\n"
     ) in done.stdout

@@ -17,6 +17,7 @@ from simharness.search.service_rules.long_faults import MAX_SHORT_NS
 from simharness.support.safe_repr import printable
 from simharness.support.units import NS_PER_MS
 
+_NO_BLOCK: Final = "The search added no faults: the test has no `with world.faults():`, or never reached it."
 _MAX_ARGUMENTS_LENGTH: Final = 40
 """The summary truncates the test's arguments to this length. The HTML and JSON reports do not."""
 
@@ -45,6 +46,8 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """The kinds of faults and the services that the search has left out."""
     shared_starts: int
     """How many distinct start-ups of the services the examples shared through snapshots, if any."""
+    has_block: bool = True
+    """Whether an example has entered a `world.faults` block."""
     has_lines: bool = False
     """Whether the entries are lines at which the test can stall."""
     copies: int = 0
@@ -70,9 +73,8 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     def _fault_lines(self, option: str) -> list[str]:
         examples = counted(self.examples, "example")
         if not self.single_faults:
-            return [
-                f"{examples}, {self.examples_with_fault} with a fault. No fault point was found for a single fault."
-            ]
+            reason = "No fault point was found for a single fault." if self.has_block else _NO_BLOCK
+            return [f"{examples}, {self.examples_with_fault} with a fault. {reason}"]
         lines = [f"{examples}. Tried {self._describe_tried()}."]
         remainder = self._describe_remainder(option)
         if remainder:
@@ -144,6 +146,7 @@ def fault_coverage(fault_list: FaultList) -> FaultCoverage:
         longest_outage_ns=fault_list.longest_outage_ns,
         not_tried=list(not_tried(fault_list)),
         shared_starts=len(fault_list.shared_starts),
+        has_block=fault_list.has_block,
         has_lines=any(entry.variant is FaultVariant.STALLS for entry in fault_list.entries),
         copies=fault_list.copies,
         processes=fault_list.processes,

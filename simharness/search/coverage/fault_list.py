@@ -79,6 +79,8 @@ class FaultList:
     """The number of faults tried outside this list: in other baselines, or during recovery from a fault."""
     examples: int = 0
     examples_with_effect: int = 0
+    has_block: bool = False
+    """Whether an example has entered a `world.faults` block."""
     shared_starts: set[str] = field(default_factory=set)
     """The distinct start-ups of the services that examples have shared through snapshots."""
     copies: int = 0

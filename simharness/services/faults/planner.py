@@ -95,6 +95,7 @@ class Planner(ABC):
         """Record the result of the oldest running example, and plan further examples."""
         planned = self._running.popleft()
         fault_list = self.fault_list
+        fault_list.has_block |= bool(findings.blocks)
         if planned.start:
             fault_list.shared_starts.add(planned.start)
         if not findings.is_rejected:
