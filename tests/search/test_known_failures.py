@@ -189,6 +189,15 @@ def test_a_limit_on_the_command_line_leaves_out_the_search_that_failed(tmp_path:
     assert (code, known(tmp_path), "in 9 examples" in text, "stays" in text) == (0, [], True, False), text
 
 
+def test_a_search_that_is_repeated_is_not_called_skipped(tmp_path: Path) -> None:
+    """The first failure is fixed, and the same search finds another one."""
+    options = ("--hypothesis-seed=5", "--sim-examples=8")
+    change = "assertions = (sim.EventCount(event_kind='{}', max=0),)"
+    assert session(tmp_path, change.format("Other"), *options, BROKEN="1")[0] == 1
+    code, text = session(tmp_path, change.format("Lost"), *options)
+    assert (code, "found earlier" in text, "skipped the search" in text) == (1, False, False), text
+
+
 def test_a_file_that_passes_is_not_enough(tmp_path: Path) -> None:
     """The file passes in the second session, although the bug remains. Each report names the search that finds it."""
     change, ci = (
