@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from simharness.search.coverage.counters import faults_by_hand
 from simharness.search.failures import Failure
 from simharness.search.findings.exact_differences import new_differences
 from simharness.search.program_report import failure_title, program_report, start_report
@@ -56,6 +57,7 @@ def failure_from_verdicts(
         property_name=property_name,
         test_id=test_id,
         scenario=scenario,
+        faults_by_hand=tuple(faults_by_hand(records, scenario)),
         kind=verdict.kind,
         label=failure_label(verdict, None if program_error is None else program_error.event),
         headline="",  # each case below has its own

@@ -142,7 +142,7 @@ def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verd
     for verdict in verdicts:
         prefix = INCONCLUSIVE if verdict.outcome == "Inconclusive" else DECIDED
         counts[f"{prefix}{verdict.kind}"] += 1
-    by_hand = _faults_by_hand(records, scenario)
+    by_hand = faults_by_hand(records, scenario)
     effects.complete(events, (*scenario_faults(records, scenario), *by_hand))
     effects.effective = [fault for fault in effects.mutations if FAULTS[fault.kind].effect(fault, effects) > 0]
     counts.update(fault.kind for fault in effects.effective)
@@ -150,7 +150,7 @@ def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verd
     return +counts  # drops the zeros
 
 
-def _faults_by_hand(records: Sequence[Record], scenario: Scenario) -> list[Mutation]:
+def faults_by_hand(records: Sequence[Record], scenario: Scenario) -> list[Mutation]:
     """Return the faults that a service test has injected itself, as with `world.inject` or `world.kill`."""
     if scenario.test is None:
         return []
@@ -161,7 +161,7 @@ def _faults_by_hand(records: Sequence[Record], scenario: Scenario) -> list[Mutat
 def scenario_faults(records: Sequence[Record], scenario: Scenario) -> tuple[Mutation, ...]:
     """Return the scenario's faults that the run applied, first the timed and then the triggered ones."""
     noticeable = _noticeable_mutations(records, scenario)
-    by_hand = _faults_by_hand(records, scenario)
+    by_hand = faults_by_hand(records, scenario)
     # A record's index points into `scenario.mutations`, or is negative if it arose during the run.
     scheduled = [record.mutation for record in noticeable if record.index >= 0]
     unscheduled = [record.mutation for record in noticeable if record.index < 0 and record.mutation not in by_hand]
