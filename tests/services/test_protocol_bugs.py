@@ -37,7 +37,7 @@ def search(module, client, tmp_path) -> tuple[list[str], str]:
 def test_a_retry_of_a_commit_whose_reply_was_lost(tmp_path):
     sites, rows = search("test_commit_retry.py", "pymysql", tmp_path)
     assert any(site.startswith("test to db: COMMIT of ") for site in sites)
-    assert "COMMIT -> OK (the reply never arrives" in rows
+    assert "COMMIT -> OK (the injected reset loses the reply" in rows
     assert rows.count("UPDATE accounts SET balance = balance + 10 WHERE id = 1 -> OK, 1 row affected") >= 2
     assert "SELECT balance FROM accounts WHERE id = 1 -> 1 row (20)" in rows
 

@@ -349,7 +349,8 @@ def _connections(messages: Iterable[Message], custom_decoders: Mapping[str, Deco
             message.reading = Reading(*ends, describe_payload(packet.data, decoders))
             continue
         text = next((text for flag, text in _FLAG_TEXTS.items() if packet.flags & flag), "acknowledges")
-        message.reading = Reading(*ends, text, is_minor=not packet.flags & RST)
+        is_reset = bool(packet.flags & RST)
+        message.reading = Reading(*ends, text, is_minor=not is_reset, is_reset=is_reset)
         is_opening = packet.flags & (SYN | ACK) == SYN
         # A retransmitted SYN has the same sequence number. A different number means that the port was reused.
         if is_opening and (ends not in current or current[ends].sent.start != packet.sequence + 1):

@@ -17,7 +17,15 @@ from simharness.report.story.record_text import seconds
 from simharness.simulator.process_formats.program_events import PROCESS_KINDS
 from simharness.simulator.scenario.checks import Trace
 from simharness.simulator.scenario.fault_ends import ends
-from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, ProcessExit, ProcessSignal
+from simharness.simulator.scenario.mutations import (
+    GiveCommand,
+    Mutation,
+    PeerKill,
+    PeerResurrect,
+    ProcessExit,
+    ProcessSignal,
+    Restart,
+)
 
 _FAULT_LABELS: Final = {"partition": "network cut", "peer_kill": "down", "peer_pause": "paused", "peer_slow": "slow"}
 _SIGKILL: Final = 9
@@ -31,6 +39,8 @@ class FaultSpan(NamedTuple):
     peer: str | None
     start_ns: int
     end_ns: int
+    is_instant: bool = False
+    """Whether the fault has no duration, like a connection reset."""
 
 
 def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
@@ -39,19 +49,20 @@ def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
     faults = []
     for index, mutation in enumerate(applied):
         duration_ns = getattr(mutation, "duration_ns", None)
-        if mutation.is_end(trace.scenario):
-            continue
+        if mutation.is_end(trace.scenario) or isinstance(mutation, GiveCommand | Restart):
+            continue  # the kills of a restart are separate mutations
+        is_instant = duration_ns is None and not mutation.is_lasting()
         if mutation.is_lasting():
             end_times = (other.at_ns for other in applied[index + 1 :] if ends(other, mutation, trace.scenario))
             fault_end_ns = next(end_times, end_ns)
         elif duration_ns is None:
-            continue  # a command, or a restart (whose kills are separate mutations)
+            fault_end_ns = mutation.at_ns
         elif duration_ns == 0:
             fault_end_ns = end_ns
         else:
             fault_end_ns = mutation.at_ns + duration_ns
         label = fault_label(msgspec.to_builtins(mutation))
-        span = FaultSpan(label, getattr(mutation, "peer", None), mutation.at_ns, min(fault_end_ns, end_ns))
+        span = FaultSpan(label, getattr(mutation, "peer", None), mutation.at_ns, min(fault_end_ns, end_ns), is_instant)
         if isinstance(mutation, ProcessSignal):
             span = _extend_to_exit(span, applied, trace, end_ns)
         faults.append(span)

@@ -35,6 +35,7 @@ from simharness.report.story.record_text import (
     tag_of,
 )
 from simharness.report.story.request_rows import request_rows
+from simharness.report.story.requests import MIN_REPEATS
 from simharness.report.story.run_report import MESSAGE_EVENTS, NOT_IN_TRACE, FailedCheck, RunReport
 from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline, distance_ns
@@ -80,9 +81,11 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
     else:
         rows.update(row._replace(rank=LISTED_INFLUENCES) for row in _related_rows(timeline, cited))
     influences = _choose_influences(timeline, failed_ns, has_requests=bool(requests))
+    ranks: dict[HistoryRow, int] = {}  # several influences may share a row
     for rank, influence in enumerate(influences, 1):
         if influence.record not in cited and not _is_fault_effect(influence.record):
-            rows.add(_influence_row(timeline, influence)._replace(rank=rank))
+            ranks.setdefault(_folded_row(timeline, influence, failed_ns), rank)
+    rows.update(row._replace(rank=rank) for row, rank in ranks.items())
     rows.update(_evidence_row(event, failure) for event in cited)
     rows.update(_half_open_rows(run, failed_ns))
     rows.update(_last_packet_rows(timeline, cited))
@@ -109,6 +112,26 @@ def _choose_influences(timeline: Timeline, failed_ns: int, *, has_requests: bool
     crashes = [message for message in timeline.messages if message.crashed_receiver and _is_plain_message(message)]
     nearest = nsmallest(_MAX_LOST, crashes, key=lambda message: abs(failed_ns - message.ended_at_ns))
     return influences + [Influence(message) for message in nearest if message not in chosen_records]
+
+
+def _folded_row(timeline: Timeline, influence: Influence, failed_ns: int) -> HistoryRow:
+    """Return the row of an influence. Repeated resets from one port to one peer, as from a closed port, share a row."""
+    record = influence.record
+    if not isinstance(record, Message) or not _is_reset(record):
+        return _influence_row(timeline, influence)
+    source, _ = ends_of(record)
+    arrived = [message for message in timeline.messages if not message.lost and message.ended_at_ns <= failed_ns]
+    resets = [message for message in arrived if _is_reset(message) and message.target == record.target]
+    repeats = [message for message in resets if ends_of(message)[0] == source]
+    if len(repeats) < MIN_REPEATS:
+        return _influence_row(timeline, influence)
+    row = _influence_row(timeline, Influence(repeats[0]))
+    text = f"{row.text} ({len(repeats)} times, until {seconds(repeats[-1].ended_at_ns)})"
+    return row._replace(where=f"{source} to {record.target}", text=text, records=len(repeats))
+
+
+def _is_reset(message: Message) -> bool:
+    return _is_plain_message(message) and message.reading is not None and message.reading.is_reset
 
 
 def _half_open_rows(run: RunReport, failed_ns: int) -> Iterator[HistoryRow]:
@@ -242,9 +265,9 @@ def _lost_rows(timeline: Timeline, failure: FailedCheck, failed_ns: int) -> Iter
 
 
 def _faults(run: RunReport, failed_ns: int) -> list[FaultSpan]:
-    """Return the faults, except for stalls that a more detailed event already describes."""
+    """Return the faults, except for stalls and instant faults, which a more detailed event already describes."""
     stalled = {event.host for event in run.trace.of_kind(PROGRAM_STALLED) if event.at_ns <= failed_ns}
-    faults = faults_of(run.trace, run.end_ns)
+    faults = [fault for fault in faults_of(run.trace, run.end_ns) if not fault.is_instant]
     return [fault for fault in faults if not (fault.label == "stall" and fault.peer in stalled)]
 
 

@@ -149,6 +149,11 @@ def _delivery_notes(request: Request) -> list[str]:
     if request.arrived_at_ns is not None and request.arrived_at_ns - request.sent_at_ns >= _LATE_NS:
         notes.append(f"arrives at {seconds(request.arrived_at_ns)}")
 
+    if request.replied_at_ns is None and request.closed and request.is_reset_injected:
+        reset_ns, _ = request.closed
+        effect = "loses the reply" if request.reply else "ends the connection"
+        return [*notes, f"the injected reset {effect} at {seconds(reset_ns)}"]
+
     if request.replied_at_ns is None:
         if request.reply:
             notes.append("the reply never arrives")

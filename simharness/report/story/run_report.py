@@ -12,6 +12,7 @@ builds one from the bundle (output directory) of a real-time run. The reports us
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from simharness.report.story.injected_resets import mark_injected_resets
 from simharness.report.story.record_text import is_command, limit_length
 from simharness.search.program_report import failure_title, program_report
 from simharness.simulator.checks.claims import claim_of, explanation_of, forbids_program_failures, steps_of
@@ -108,6 +109,7 @@ def record_run(
         failures.insert(0, FailedCheck("aborted", str(run.abort), end_ns, ()))
     messages = read_messages(calls.messages, scenario)
     trace = Trace(run.scenario, run.events)
+    mark_injected_resets(messages, trace)
     return RunReport(trace, calls.calls, messages, call_of, failures, end_ns, replay), run.digest
 
 

@@ -144,10 +144,13 @@ class Timeline:
         )
 
     def fault_to_failure(self) -> tuple[int, int] | None:
-        """Return the span from the first fault to the first failure, with a margin; None if no fault precedes a failure."""
+        """Return the span from the first fault to the first failure, with a margin.
+
+        Return None if no fault precedes a failure. Do so too if the first fault is instant, since a long span would hide it.
+        """
         failure = self.run.first_failure
         last_ns = self.run.end_ns
-        if failure is None:
+        if failure is None or (self.faults and self.faults[0].is_instant):
             return None
         end_ns = last_ns if failure.at_ns is None else failure.at_ns
         start_ns = min((fault.start_ns for fault in self.faults), default=end_ns)

@@ -56,6 +56,8 @@ class Request(NamedTuple):
     """When the reply arrived or, if no reply is expected, when the request arrived."""
     closed: tuple[int, str] | None = None
     """When the connection was first closed or reset, and by which side."""
+    is_reset_injected: bool = False
+    """Whether a fault has closed the connection, and not the program on that side."""
     touches: tuple[str, ...] = ()
     """The tables, rows, keys or paths that the request reads or writes."""
     keeps_locks: bool = False
@@ -99,6 +101,7 @@ class Reading(NamedTuple):
     """TCP connections are numbered from 1 within a run. 0 for a datagram."""
     is_closing: bool = False
     """Whether the message closes or resets its connection."""
+    is_reset: bool = False
 
 
 class Message(msgspec.Struct, gc=False):
