@@ -53,7 +53,10 @@ FAILURES = {
     "fails_eventually_async": ("test", "the last call returned False"),
     "fails_in_a_client": ("test", "assert 2 == 1"),
     "fails_without_restart": ("test", "api has ended"),
-    "fails_to_become_ready": ("test", "Does it listen on 0.0.0.0:80?\nIts last output:\n  booting\n  listening"),
+    "fails_to_become_ready": (
+        "test",
+        "it listens on no TCP port. Does it bind 0.0.0.0:80?\nIts last output:\n  booting\n  listening",
+    ),
     "fails_with_a_wrong_name": ("test", "no such service; choose from api"),
 }
 

@@ -34,6 +34,7 @@ from simharness.processes.guest.stall_gate import STALL_GATE
 from simharness.processes.guest.unmocked import sleep
 from simharness.search.service_rules.long_faults import MAX_SHORT_NS
 from simharness.services.guest.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
+from simharness.services.guest.closed_port import why_closed
 from simharness.services.guest.injected_faults import faults_on_replicas, refuse
 from simharness.services.guest.leader_watch import LeaderWatch
 from simharness.services.guest.peer_channel import call, record
@@ -810,8 +811,8 @@ class World:
             elif ready is not None and not ready(peer):
                 return "its function `ready` returns a false value"
         except Exception as error:  # noqa: BLE001  # a user's function may raise anything
-            hint = f". Does it listen on 0.0.0.0:{ready}?" if isinstance(ready, int) else ""
-            return f"{type(error).__name__}: {error}{hint}"
+            reason = why_closed(ready, status.listening) if isinstance(ready, int) else None
+            return reason or f"{type(error).__name__}: {error}"
         return None
 
     def _why_no_commands(self, peer: str) -> str | None:

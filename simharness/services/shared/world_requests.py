@@ -213,6 +213,8 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
     """Whether the replica has printed `GetStatus.text` since its last start."""
     is_computing: bool
     """Whether the replica is busy, rather than waiting for input or a timer."""
+    listening: tuple[tuple[str, int], ...]
+    """The address and the port of each of its listening TCP sockets."""
 
 
 _DEFAULT_CLASSES: Final = (

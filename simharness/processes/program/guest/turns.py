@@ -125,6 +125,8 @@ class Turns:
         GUARD.opened = []
         end.arcs = self._arcs.copy()
         self._arcs.clear()
+        end.listening = self._stack.listening()
+        end.refused_local_ports = self._stack.refused_local_ports
         end.syncing_threads = tuple(SYNCS.waiting_threads)
         self._channel.send(end)
 
