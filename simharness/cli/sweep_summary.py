@@ -22,6 +22,8 @@ from simharness.cli import formatting
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.sweep_reproduction import reproduce, write_scenario
 from simharness.search.coverage.counters import ignored_counts
+from simharness.search.coverage.goals import GoalKind
+from simharness.search.coverage.vacuity import why_inconclusive
 from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.program_report import ignored_lines
 from simharness.search.result_record import FILES_UNSEEN
@@ -141,6 +143,8 @@ def print_summary(args: argparse.Namespace, target: SweepTarget, summary: Summar
     elif summary.worst_failure is None and totals.undecided is not None:
         row = totals.undecided
         _print_field("undecided", f"{run_name(row)} is the first with an Inconclusive verdict, so the exit code is 3")
+        for kind in dict.fromkeys(goal.subject for goal in totals.goals if goal.kind is GoalKind.REASON):
+            _print_field("reason", f"{kind}: {why_inconclusive(totals.goals, kind)}")
         file = target.file_of(row)
         if file is not None:
             _print_field("look at", shlex.join(["simharness", "run", write_scenario(target, row, file)]))
@@ -151,7 +155,11 @@ def _print_coverage(args: argparse.Namespace, target: SweepTarget, summary: Summ
     totals = summary.totals
     _print_counters(args, target, summary)
     for kind in totals.faults_without_effect:
-        remark = "" if target.requires_effect(kind) else "; the property does not require one"
+        remark = (
+            ". Run more seeds, or remove the fault"
+            if target.requires_effect(kind)
+            else "; the property does not require one"
+        )
         _print_field("no effect", f"{kind} was injected and never had an effect{remark}")
     if summary.worst_failure is None:
         for line in totals.untested:

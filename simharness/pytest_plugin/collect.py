@@ -21,7 +21,7 @@ from simharness.search import session_options
 from simharness.search.coverage.counters import check_counter
 from simharness.search.failures import Failure
 from simharness.search.judge_run import ExampleResult, judge_example, run_example
-from simharness.search.scenario_header import Header, header_of
+from simharness.search.scenario_header import UNDECIDED_REPLAY, Header, header_of
 from simharness.search.session_options import with_session_options
 from simharness.simulator.checks.claims import default_claim
 from simharness.simulator.plugins.overrides import option_warnings
@@ -117,7 +117,7 @@ class ScenarioItem(pytest.Item):
         The header's `# failure:` line names the bug. Without that line any Fail matches, but no abort.
         """
         if result.outcome == "Inconclusive":
-            return "a verdict is Inconclusive, so the run shows neither the bug nor its fix"
+            return UNDECIDED_REPLAY
         if result.failure is None:
             return "no verdict is Fail. If the bug is fixed, change the line to `# expected: pass-now`"
         label = printable(result.failure.label).strip()
@@ -131,7 +131,7 @@ class ScenarioItem(pytest.Item):
         """Save the run's failure, if any, and return the message that pytest shows."""
         lines = [f"{self.path}", f"expected: {self.header.expected}; {mismatch}"]
         for verdict in result.verdicts:
-            note = f": {printable(verdict.note)}" if verdict.note and verdict.outcome == "Inconclusive" else ""
+            note = f": {printable(str(verdict.note))}" if verdict.outcome == "Inconclusive" else ""
             claim = default_claim(verdict.parameters) or verdict.kind
             lines.append(f"  {verdict.outcome:12} {verdict.name} {claim}{note}")
         if result.failure is not None:

@@ -220,7 +220,8 @@ class _Search:
         result.requires = self._test.required(kinds if options.fail_unreached else ())
         result.untested = why_vacuous(result.goals, result.counts.examples, is_timed=bool(options.seconds))
         if options.fail_unreached:
-            result.untested += missed_counters(result.requires, result.counters, result.injected)
+            missed = missed_counters(result.requires, result.counters, result.injected)
+            result.untested += [f"{line}. Run more examples, or stop requiring that" for line in missed]
 
     def _check_determinism(self) -> None:
         __tracebackhide__ = True

@@ -22,6 +22,10 @@ Expectation = Literal["pass-now", "fail-until-fix", "sensitivity-study"]
 EXPECTATIONS: Final[tuple[str, ...]] = get_args(Expectation)
 _REQUIRED_FIELDS: Final = ("reproduces", "expected", "extends")
 _FIELDS: Final = (*_REQUIRED_FIELDS, "counter", "failure", "requires")
+UNDECIDED_REPLAY: Final = (
+    "a verdict is Inconclusive, so the run shows neither the bug nor its fix. "
+    "Run the test again: its search tries other examples"
+)
 
 
 class Header(msgspec.Struct, frozen=True, kw_only=True):
@@ -71,6 +75,14 @@ def header_of(text: str, *, file: str) -> Header:
         failure=fields["failure"].value if "failure" in fields else "",
         requires=requirements_of(text, file=file),
     )
+
+
+def is_saved_failure(text: str) -> bool:
+    """Return whether a scenario file has a valid header that expects a failure."""
+    try:
+        return header_of(text, file="").expected == "fail-until-fix"
+    except InputError:  # only pytest requires a header
+        return False
 
 
 def _read_fields(text: str, file: str) -> dict[str, _Field]:

@@ -9,6 +9,7 @@ from simharness.pytest_plugin.summary import (
     table,
 )
 from simharness.search.coverage.counters import check_counter, count, fixed_counters, needs_observer
+from simharness.search.coverage.goals import Goal, GoalKind
 from simharness.search.coverage.vacuity import missed_counters, missed_goals
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.effects import Effects
@@ -314,9 +315,8 @@ def test_many_examples_without_a_verdict_are_mentioned(decided, inconclusive, me
     )
     stats.counters = +stats.counters
     stats.counters["precondition:event_count"] = 100
-    text = (
-        f"{inconclusive} of {decided + inconclusive} verdicts of my.checks:one_holder are Inconclusive: the run had no"
-    )
+    stats.goals[Goal(GoalKind.REASON, "my.checks:one_holder", "no lease")] = True
+    text = f"{inconclusive} of {decided + inconclusive} verdicts of my.checks:one_holder are Inconclusive: no lease"
     stats.is_finished = True
     lines = result_record(stats).warnings
     assert [line.startswith(text) for line in lines] == [True] * mentioned

@@ -128,8 +128,8 @@ def test_what_was_not_tested_is_named(attributes, reason):
 @pytest.mark.parametrize(
     ("server", "reasons"),
     [
-        (DEAD, ["found no case to judge", "no operation put got", "no operation get got"]),
-        (WRITE_ONLY, ["found no case to judge", "no operation get got"]),
+        (DEAD, ["no read was answered", "no operation put got", "no operation get got"]),
+        (WRITE_ONLY, ["no read was answered", "no operation get got"]),
         (READ_ONLY, ["no operation put got"]),
     ],
 )

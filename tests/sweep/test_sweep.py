@@ -337,6 +337,7 @@ def test_an_inconclusive_seed_is_named(
     said = capsys.readouterr().out
     assert said.startswith("inconclusive idle.toml")
     assert "undecided    seed " in said
+    assert "no message of the kind `X` was sent. Check that name" in said.partition("\nreason ")[2]
 
 
 def test_merge_refuses_dask_without_an_address(capsys: pytest.CaptureFixture[str]) -> None:

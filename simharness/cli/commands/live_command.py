@@ -26,7 +26,7 @@ from simharness.support.safe_repr import printable
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
 _RUNS: Final = Path(".simharness", "live")
-_TOO_LATE: Final = "Inconclusive a tick was a whole period late: this machine was too busy for a reliable run"
+_TOO_LATE: Final = "Inconclusive a tick was a whole period late: this machine was too busy. Run it again on an idle one"
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:

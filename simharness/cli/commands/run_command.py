@@ -39,7 +39,7 @@ from simharness.simulator.process_formats.program_events import (
     program_output,
 )
 from simharness.simulator.run import BundleResult, run_to_bundle
-from simharness.simulator.scenario.assertions import Verdict
+from simharness.simulator.scenario.assertions import Verdict, worst_outcome
 from simharness.simulator.scenario.scenario import trial_of
 from simharness.simulator.scenario_files.loader import Loaded, Source, load, loads
 from simharness.support import canonical_json
@@ -370,6 +370,8 @@ class _FileRun:
             if link_waits is not None and link_waits.note is not None:
                 print(f"note         {link_waits.note}")
             _print_result(result, self._details)
+            if worst_outcome(result.verdicts) == "Inconclusive":
+                _print_next_step(self._loaded)
             if any(verdict.outcome == "Fail" for verdict in result.verdicts):
                 bundle = str(self._bundle_path)
                 self._show_page(["simharness", "view", printable(bundle)], ["simharness", "replay", bundle])
@@ -475,6 +477,14 @@ def _remove_old_page(page: Path) -> None:
     with structured_io(page), suppress(FileNotFoundError):  # another run may remove it at the same time
         if page.is_file() and PICTURE_MARK in page.read_bytes():
             page.unlink()
+
+
+def _print_next_step(loaded: Loaded) -> None:
+    """Say how to check a fix if the replay of a saved failure is Inconclusive. A shrunk run often ends too early for that."""
+    from simharness.search.scenario_header import UNDECIDED_REPLAY, is_saved_failure  # noqa: PLC0415  # slow to import
+
+    if is_saved_failure(loaded.sources[0].content.decode()):
+        print(f"note         {UNDECIDED_REPLAY}")
 
 
 def _print_result(result: BundleResult, details: verdict_output.VerdictDetails) -> None:

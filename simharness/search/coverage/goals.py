@@ -24,8 +24,6 @@ class GoalKind(StrEnum):
     """The test's fixtures run. A sweep cannot run them, and adds this goal as missed to say so."""
     ASSERTION = auto()
     """An assertion gets a verdict other than Inconclusive."""
-    CHECK = auto()
-    """A named check gets a verdict other than Inconclusive."""
     REASON = auto()
     """Explains a missed `ASSERTION`, and always counts as reached. It has the same subject, and a `reason`."""
     TEMPLATE = auto()

@@ -26,7 +26,6 @@ from simharness.search.faults.kinds import FAULTS, suited_to
 from simharness.search.faults.state import FaultState
 from simharness.simulator.checks.counts import EventCount, EventRate
 from simharness.simulator.checks.histories.operations import INVOKE, read_operations
-from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.checks.typo_hint import recordable_event_kinds
 from simharness.simulator.engine.records import ENGINE_EVENTS, OPERATION, EventRecord
@@ -40,7 +39,6 @@ from simharness.simulator.scenario.scenario import Scenario
 _FAULTS_WITH_HIDDEN_EFFECTS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
 """These count as soon as they are applied, because their effect inside a process may leave no record."""
 _HISTORY_CHECKS: Final = ("linearizable", "sequentially_consistent")
-_MORE_TIME: Final = "More time may help (`quiet_ms`, `max_duration_ms`), or shorter and fewer faults"
 _MESSAGES: Final = {
     GoalKind.CLAIM: "there is no assertion: set `assertions`, or write `assert` in a rule or an invariant",
     GoalKind.STEP: "{} never ran, so its `assert` tested nothing. Check its precondition and its bundles, or run more examples",
@@ -52,9 +50,8 @@ _MESSAGES: Final = {
         "no operation {} got the answer `ok`, so the history does not test it. "
         "Check the servers and the clients' timeout"
     ),
-    GoalKind.SETUP: "{} has fixtures or set-up functions, which a sweep does not run, so pytest's verdict may differ",
-    GoalKind.ASSERTION: "every verdict of {} is Inconclusive: the run ended before it was decided. " + _MORE_TIME,
-    GoalKind.CHECK: "every verdict of {} is Inconclusive: the check found no case to judge. " + _MORE_TIME,
+    GoalKind.SETUP: "{} has fixtures or set-up functions, which a sweep does not run. Run it with pytest, whose verdict may differ",
+    GoalKind.ASSERTION: "every verdict of {} is Inconclusive",
     GoalKind.TEMPLATE: "{} gave no assertion in any example. It needs peers of its kind, a quiet phase (`quiet_ms`) or its fault",
     GoalKind.EVENT: "no {} occurred in any example, so its upper bound tested nothing. Use `max = 0` if it must never occur",
     GoalKind.READ: "the test reads the events {}, which occur in no example. Use `world.never` if they must never occur",
@@ -134,14 +131,14 @@ def missed_goals(total: Mapping[Goal, bool], examples: int = _FEW_EXAMPLES) -> l
         message = _MESSAGES[goal.kind].format(goal.subject)
         if goal.kind is GoalKind.READ:
             message += _suggestion(goal.subject, occurred)
-        elif goal.kind is GoalKind.ASSERTION and (reasons := why_inconclusive(total, goal.subject)):
-            message = f"every verdict of {goal.subject} is Inconclusive: {reasons}"
+        elif goal.kind is GoalKind.ASSERTION:
+            message += f": {why_inconclusive(total, goal.subject)}"
         messages.append(message)
     return messages
 
 
 def why_inconclusive(total: Mapping[Goal, bool], assertion: str) -> str:
-    """Return the first few reasons that the Inconclusive verdicts of an assertion gave, or "" if they gave none.
+    """Return the first few reasons that the Inconclusive verdicts of an assertion gave, each with its next step.
 
     `assertion` is a kind of assertion, with or without its arguments in parentheses.
     """
@@ -219,8 +216,8 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
     for assertion, verdict in zip(run.scenario.assertions, run.verdicts, strict=True):
         decided = _verdict_goal(assertion, run.scenario)
         add_goals(goals, {decided: verdict.outcome != "Inconclusive"})
-        if decided.kind is GoalKind.ASSERTION and verdict.outcome == "Inconclusive" and verdict.note:
-            goals[Goal(GoalKind.REASON, decided.subject, verdict.note)] = True
+        if verdict.outcome == "Inconclusive":
+            goals[Goal(GoalKind.REASON, decided.subject, str(verdict.note))] = True
         if isinstance(assertion, EventCount | EventRate):
             add_goals(goals, dict(_goals_of_bound(assertion, run, counters, kinds)))
         elif kind_of(assertion) in _HISTORY_CHECKS:
@@ -266,10 +263,9 @@ def _goals_of_history(run: Run) -> Goals:
 
 def _verdict_goal(assertion: Assertion, scenario: Scenario) -> Goal:
     """Return the goal that an assertion is decided."""
-    kind = GoalKind.CHECK if isinstance(assertion, NamedCheck) else GoalKind.ASSERTION
     parameters = assertion.identifying_parameters(scenario.host_ids)
     arguments = ", ".join(f"{name}={value}" for name, value in parameters.items())
-    return Goal(kind, kind_of(assertion) + (f"({arguments})" if arguments else ""))
+    return Goal(GoalKind.ASSERTION, kind_of(assertion) + (f"({arguments})" if arguments else ""))
 
 
 def _goals_of_bound(

@@ -81,15 +81,13 @@ class _AppliesChecker(Checker):
         """Give up: the function has stopped before its `assert` statements."""
         # The event may come from a bundle of another version, or from a log record of the test itself.
         note = _REJECTION_NOTES.get(str(event.get("cause")), "the test function has stopped: {}")
-        self.note = note.format(event.get("reason"))
-        self.conclude("Inconclusive")
+        self.inconclusive(note.format(event.get("reason")), "Run the test again, so that it draws new examples")
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
         """Pass if every trigger fired. Otherwise name the first trigger that did not."""
         del cut
         for after, count in self._events_needed.items():
             if count > 0:
-                self.note = f"the fault after `{after.counted}` (number {after.nth}) did not occur. {self._advice}"
-                self.conclude("Inconclusive")
+                self.inconclusive(f"the fault after `{after.counted}` (number {after.nth}) did not occur", self._advice)
                 return
         self.conclude("Pass")

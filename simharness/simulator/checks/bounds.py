@@ -104,9 +104,11 @@ class _MessageSizeBoundedChecker(Checker):
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
         """Pass if the run was complete and sent at least one such message."""
         if self._saw_message:
-            self.conclude("Inconclusive" if cut else "Pass")
+            self.pass_unless_cut(cut)
         else:
-            self.inconclusive(f"no message of the kind `{self._kind}` was sent")
+            self.inconclusive(
+                f"no message of the kind `{self._kind}` was sent", "Check that name, or let the run last longer"
+            )
 
 
 class _RelayQueueDepthBoundedChecker(Checker):
@@ -171,7 +173,7 @@ class _RelayQueueDepthBoundedChecker(Checker):
     def on_end(self, end_ns: int, *, cut: bool) -> None:
         """Decide an assertion without a window end. If it has one, the run stopped before reaching it."""
         if cut or self._end_ns is not None or end_ns < self._start_ns:
-            self.conclude("Inconclusive")
+            super().on_end(end_ns, cut=cut)
         else:
             self._conclude_without_violation()
 
@@ -179,7 +181,9 @@ class _RelayQueueDepthBoundedChecker(Checker):
         if self._saw_traffic:
             self.conclude("Pass")
         else:
-            self.inconclusive(f"no message reached the relay {self._relay}")
+            self.inconclusive(
+                f"no message reached the relay {self._relay}", "Route a link that carries messages through it"
+            )
 
     def _set_depth(self, depth: int, cause: EvidenceRef | None = None) -> None:
         self._depth_bytes = depth

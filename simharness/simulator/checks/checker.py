@@ -20,7 +20,7 @@ judges an instant only once it is over.
 from collections.abc import Callable
 from functools import cached_property
 from traceback import walk_tb
-from typing import Any, Final, NamedTuple, get_args
+from typing import Any, Final, Literal, NamedTuple, get_args
 
 import msgspec
 
@@ -48,8 +48,17 @@ Example:
 """
 
 
+_Decision = Literal["Pass", "Fail"]
+
 WHOLE_STREAM: Final = -1
 """The key of an `EvidenceRef` that cites the whole event stream, because an expected event is missing."""
+
+
+RUN_LONGER: Final = (
+    "More time may help (`duration_ns` in a file; `quiet_ms`, `max_duration_ms` in a property), "
+    "or shorter and fewer faults"
+)
+"""The next step for a verdict that more time could decide."""
 
 
 class EvidenceRef(msgspec.Struct, frozen=True, order=True, gc=False):
@@ -157,7 +166,7 @@ class Checker:
         ...         self.violated(sim.extension.EvidenceRef(at_ns, "", key))
         ...
         ...     def on_end(self, end_ns, *, cut):
-        ...         self.conclude("Inconclusive" if cut else "Pass")
+        ...         self.pass_unless_cut(cut)
         >>> class NoWrite(sim.extension.SafetyAssertion, frozen=True, tag="example:NoWrite"):
         ...     def checker(self, scenario):
         ...         return NoWriteChecker()
@@ -224,8 +233,10 @@ class Checker:
         A window that ends after the run is Inconclusive. So is a rule about the whole run if the run was `cut` short.
         Checkers of whole runs override this method.
         """
-        del cut
-        self.conclude("Inconclusive")
+        if cut:
+            self.cut_short()
+        else:
+            self.inconclusive("the run ended before it was decided", RUN_LONGER)
 
     def wake(self, at_ns: int) -> None:
         """Schedule a call to `on_passed(at_ns)`."""
@@ -235,28 +246,48 @@ class Checker:
         """Make the router read the subscriptions again, from the next instant on."""
         self._shared.has_new_subscriptions = True
 
-    def conclude(self, outcome: Outcome, *evidence: EvidenceRef) -> None:
-        """Make the verdict final. A Fail needs evidence.
+    def conclude(self, outcome: _Decision, *evidence: EvidenceRef) -> None:
+        """Make the verdict a final Pass or Fail. A Fail needs evidence. For the third outcome, call `inconclusive`.
 
         Raises:
             InputError: If the verdict is unknown or already final, or if the evidence is missing.
         """
-        if self.outcome is not None:
-            raise CheckerError(self, "concluded twice; call `conclude` only while `outcome` is None")
-        if outcome not in get_args(Outcome):
-            raise CheckerError(self, f"concluded {shown(outcome)}; write Pass, Fail or Inconclusive")
+        if outcome not in get_args(_Decision):
+            rule = f"concluded {shown(outcome)}; write Pass or Fail, or call `inconclusive(reason, next_step)`"
+            raise CheckerError(self, rule)
         if outcome == "Fail" and not evidence:
             rule = "concluded Fail without evidence; pass the EvidenceRef of the record that is responsible"
             raise CheckerError(self, rule)
+        self._decide(outcome, evidence)
+
+    def _decide(self, outcome: Outcome, evidence: tuple[EvidenceRef, ...]) -> None:
+        if self.outcome is not None:
+            raise CheckerError(self, "concluded twice; call `conclude` only while `outcome` is None")
         self.outcome = outcome
         self.evidence = evidence
         self._shared.decided.append(self._index)
         self.resubscribe()
 
-    def inconclusive(self, reason: str) -> None:
-        """Conclude Inconclusive. `reason` tells the user which input or precondition is missing."""
-        self.note = reason
-        self.conclude("Inconclusive")
+    def inconclusive(self, reason: str, next_step: str, *evidence: EvidenceRef) -> None:
+        """Conclude Inconclusive. `reason` says what is missing, and `next_step` what the user can do about it.
+
+        Example:
+            >>> def on_end(self, end_ns, *, cut):
+            ...     self.inconclusive("no lease was granted", "Add a client that asks for one")
+        """
+        self._decide("Inconclusive", evidence)
+        self.note = f"{reason}. {next_step}"
+
+    def cut_short(self) -> None:
+        """Conclude Inconclusive because the run was cut short."""
+        self.inconclusive("the run was cut short", "Fix the abort or the failure that ended it, and run again")
+
+    def pass_unless_cut(self, cut: bool) -> None:  # noqa: FBT001  # the argument of `on_end`, passed on
+        """Decide a rule about the whole run that no record has violated: Pass, or Inconclusive if the run was `cut` short."""
+        if cut:
+            self.cut_short()
+        else:
+            self.conclude("Pass")
 
     def violated(self, ref: EvidenceRef) -> None:
         """Fail because of the record `ref`. Of several violations in one instant, cite the one that sorts first."""
@@ -280,7 +311,7 @@ def whole_stream(at_ns: int) -> EvidenceRef:
     Example:
         >>> def on_end(self, end_ns, *, cut):  # no leader was elected
         ...     if cut:
-        ...         self.conclude("Inconclusive")
+        ...         self.cut_short()
         ...     else:
         ...         self.conclude("Fail", sim.extension.whole_stream(end_ns))
     """

@@ -122,7 +122,7 @@ class _EventCountChecker(Checker):
         """Check the minimum, unless the run was cut short. The maximum has held, or we would have failed."""
         count = len(self._earliest) if self.keeps_listening else self._count
         if cut:
-            self.conclude("Inconclusive")
+            self.cut_short()
         elif count < self._min:
             self.note = f"the run has {count} such events"
             self.conclude("Fail", whole_stream(end_ns))
@@ -170,7 +170,7 @@ class _EventRateChecker(Checker):
                 if self.outcome is None:
                     self._fail_if_within_window(first, last)
         if self.outcome is None:
-            self.conclude("Inconclusive" if cut else "Pass")
+            self.pass_unless_cut(cut)
 
     def _fail_if_within_window(self, first: EvidenceRef, last: EvidenceRef) -> None:
         if last.at_ns - first.at_ns < self._window_ns:

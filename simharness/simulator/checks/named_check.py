@@ -12,10 +12,10 @@ from typing import Any
 
 import msgspec
 
-from simharness.simulator.checks.checker import Checker, EvidenceRef
+from simharness.simulator.checks.checker import RUN_LONGER, Checker, EvidenceRef
 from simharness.simulator.plugins.registry import check_names, check_reference
 from simharness.simulator.scenario.assertions import Assertion, SafetyAssertion
-from simharness.simulator.scenario.checks import SAFETY_MARK, CheckResult, Event, Trace
+from simharness.simulator.scenario.checks import SAFETY_MARK, CheckResult, Event, Trace, UndecidedResult
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.named_check import import_check
 from simharness.support.code_reference import reference_of
@@ -90,7 +90,7 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
         # The function ignored the result of a helper such as `sim.total_set`, so a Pass could be false.
         if results.problem and result.checked and not result.violations:
             raise ArgumentError(self.kind, results.problem)
-        return CheckResult(*result)
+        return result if isinstance(result, UndecidedResult) else CheckResult(*result)
 
 
 def with_parameters(function: Callable[..., CheckResult], **parameters: Any) -> NamedCheck:
@@ -135,14 +135,19 @@ class _FunctionChecker(Checker):
         """
         del end_ns
         if cut and not self._assertion.is_safety:
-            self.conclude("Inconclusive")
+            self.cut_short()
             return
-        checked, violations = self._assertion.result(Trace(self._scenario, self._shared.events or []))
+        result = self._assertion.result(Trace(self._scenario, self._shared.events or []))
+        checked, violations = result
         if violations:
             evidence = [EvidenceRef(event.at_ns, "", event.number) for event in violations[:_MAX_EVIDENCE]]
             self.conclude("Fail", *evidence)
+        elif checked or cut:
+            self.pass_unless_cut(cut)
+        elif isinstance(result, UndecidedResult):
+            self.inconclusive(result.reason, result.next_step)
         else:
-            self.conclude("Pass" if checked and not cut else "Inconclusive")
+            self.inconclusive("the check found no case to judge", RUN_LONGER)
 
 
 def _is_valid_result(result: Any, events: Sequence[Event]) -> bool:

@@ -46,5 +46,6 @@ class _StallsOccurChecker(Checker):
         missing = [place for place, count in self._missing.items() if count > 0]
         if missing:
             peer, line = missing[0]
-            self.note = f"{peer} did not stall at `{line}`. If that code has changed, run the property again"
-        self.conclude("Inconclusive" if missing else "Pass")
+            self.inconclusive(f"{peer} did not stall at `{line}`", "If that code has changed, run the property again")
+        else:
+            self.conclude("Pass")

@@ -119,6 +119,21 @@ class _TrackedResult(CheckResult):
         return repr(CheckResult._make(super().__iter__()))
 
 
+class UndecidedResult(_TrackedResult):
+    """The result of a built-in check that has judged no case, with the arguments for `Checker.inconclusive`."""
+
+    reason: str
+    next_step: str
+
+
+def undecided_result(reason: str, next_step: str) -> CheckResult:
+    """Build an `UndecidedResult`, which the calling test is required to read."""
+    result = UndecidedResult(0, ())
+    result.reason = reason
+    result.next_step = next_step
+    return must_be_read(result)
+
+
 def tracked_result(checked: int, violations: Sequence[Event]) -> CheckResult:
     """Build the result of a built-in check, which the calling test is required to read."""
     return must_be_read(_TrackedResult(checked, violations))

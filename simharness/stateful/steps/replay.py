@@ -159,4 +159,4 @@ class _Replay:
             # Once the bug is fixed, the last step continues past its failure and may draw more.
             if actual < expected or (actual > expected and not is_last):
                 differences.append(f"it now draws {actual} values, not {expected}")
-        return [f"in the step {step.rule}, {text}; let the property write the file again" for text in differences]
+        return [f"in the step {step.rule}, {text}" for text in differences]

@@ -34,6 +34,7 @@ from simharness.support.errors import InputError
 from simharness.support.process_state import side_effects_limited
 from simharness.support.safe_repr import describe_exception, responsible_frame, shown
 
+_REWRITE: Final = "Run the property again, and let it write a new file"
 _INJECTED_LINE: Final = re.compile(r"(\d{1,20}): (\w+)")
 _LOCAL_FACTORIES: Final[dict[str, Callable[[], Any]]] = {}
 """The factories of machines that cannot be imported, such as classes inside a test, by reference."""
@@ -186,21 +187,17 @@ class _StepsChecker(Checker):
         if is_new_error and step.saved and step.saved.draws:
             # `data.draw` often picks from the test's model, which a fix may change. A saved key
             # can then raise a `KeyError` in correct code.
-            self.note += "; it once failed in another way, and the values that it drew then may no longer fit"
-            self.conclude("Inconclusive")
+            doubt = "it once failed in another way, and the values that it drew then may no longer fit"
+            self.inconclusive(f"{self.note}; {doubt}", _REWRITE)
         else:
             self.conclude("Fail", whole_stream(min(end_ns, step.end_ns)))
 
     def _judge_clean_replay(self, result: Replayed, original: ErrorSignature | None) -> None:
         if result.left_out:
-            self.note = result.left_out
-            self.conclude("Inconclusive")
+            self.inconclusive(result.left_out, _REWRITE)
         elif original is not None and original.function not in (TEARDOWN, *result.functions):
-            self.note = (
-                f"{original.function} once failed, but is no longer a rule or an invariant. "
-                "If it has a new name, edit `error`"
-            )
-            self.conclude("Inconclusive")
+            reason = f"{original.function} once failed, but is no longer a rule or an invariant"
+            self.inconclusive(reason, "If it has a new name, edit `error`")
         else:
             has_same_commands = set(result.injected).issubset(self._scenario.mutations)
             self.note = "" if has_same_commands else "the steps no longer give the commands in the file"

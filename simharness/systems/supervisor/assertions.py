@@ -6,12 +6,10 @@ that event into a verdict. The *quiet phase* is the final, fault-free part of a 
 job must finish.
 """
 
-from typing import Final
+from typing import Literal
 
 from simharness import Scenario
-from simharness.extension import Checker, EvidenceRef, Outcome, Payload, SafetyAssertion, Subscription, int_field
-
-_UNFINISHED_NOTE: Final = "the run ends before its quiet phase is over"
+from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion, Subscription, int_field
 
 
 class SupervisorInvariantsHold(SafetyAssertion, frozen=True, kw_only=True, tag="supervisor_invariants_hold"):
@@ -61,10 +59,12 @@ class _WorldChecker(Checker):
     def on_end(self, end_ns: int, *, cut: bool) -> None:
         """Report that the run ended without either final event."""
         del end_ns, cut
-        self.note = "no peer is a supervisor" if self._peer_id is None else _UNFINISHED_NOTE
-        self.conclude("Inconclusive")
+        if self._peer_id is None:
+            self.inconclusive("no peer is a supervisor", "Add one, or remove this assertion")
+        else:
+            self.inconclusive("the run ends before its quiet phase is over", "Raise `duration_ns`")
 
-    def _conclude_once(self, outcome: Outcome, evidence: EvidenceRef) -> None:
+    def _conclude_once(self, outcome: Literal["Pass", "Fail"], evidence: EvidenceRef) -> None:
         if self.outcome is None:
             self.conclude(outcome, evidence)
 

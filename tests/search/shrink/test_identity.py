@@ -41,7 +41,7 @@ class Published(sim.extension.Assertion, frozen=True, tag=f"{__name__}:Published
 
 class _Undecided(Checker):
     def on_end(self, end_ns: int, *, cut: bool) -> None:
-        self.conclude("Inconclusive")
+        self.inconclusive("nothing was violated", "Add a fault")
 
 
 def test_hosts_and_numbers_are_not_a_part_of_the_identity() -> None:

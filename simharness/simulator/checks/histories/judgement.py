@@ -23,8 +23,8 @@ class Judgement(Struct, frozen=True):
         >>> judgement = sim.checks.is_linearizable([write])
         >>> bool(judgement), judgement.outcome
         (False, 'Inconclusive')
-        >>> judgement.note
-        'no read was answered, so nothing was tested. Read each key at the end'
+        >>> judgement.note, judgement.next_step
+        ('no read was answered, so nothing was tested', 'Read each key at the end')
     """
 
     outcome: Outcome
@@ -36,6 +36,13 @@ class Judgement(Struct, frozen=True):
     """For a cycle, why each operation must precede the next one, and the last operation the first."""
     is_vacuous: bool = False
     """Whether it is `Inconclusive` because there was nothing to judge."""
+    next_step: str = ""
+    """For `Inconclusive`, what the user can do to get a verdict."""
+
+    def __post_init__(self) -> None:
+        """Refuse an `Inconclusive` without a next step."""
+        if object.__getattribute__(self, "outcome") == "Inconclusive" and not self.next_step:
+            raise ValueError("an Inconclusive judgement needs `next_step`")
 
     def __bool__(self) -> bool:
         """Tell whether the outcome is `Pass`."""
@@ -53,7 +60,10 @@ class Judgement(Struct, frozen=True):
     def _read(self, *, may_reject: bool) -> None:
         mark_read(self)
         if self.is_vacuous and may_reject and (rejection := current_results().rejection):
-            raise rejection(self.note)
+            raise rejection(self._full_note())
+
+    def _full_note(self) -> str:
+        return f"{self.note}. {self.next_step}" if self.next_step else self.note
 
     def __str__(self) -> str:
         """Return the outcome, the reason, and a line for each of the last operations."""
@@ -64,7 +74,7 @@ class Judgement(Struct, frozen=True):
         if len(lines) > _MAX_SHOWN:
             lines[:-_MAX_SHOWN] = [f"  ({len(lines) - _MAX_SHOWN} earlier operations)"]
         outcome = object.__getattribute__(self, "outcome")  # printing a judgement does not check it
-        return "\n".join([f"{outcome}: {self.note}", *lines])
+        return "\n".join([f"{outcome}: {self._full_note()}", *lines])
 
     def __repr__(self) -> str:
         """Return the text in one line, which pytest shows for a plain `assert`."""

@@ -132,10 +132,10 @@ def _judge(searches: Sequence[Search], max_steps: int, *, by_client: bool) -> Ju
                 return Judgement("Fail", "no valid order explains these operations", operations)
     if undecided:
         note = f"{max_steps} steps neither found nor ruled out an order of {len(undecided[0].operations)} operations"
-        return Judgement("Inconclusive", f"{note}. Raise max_steps, or use more keys or fewer clients")
+        return Judgement("Inconclusive", note, next_step="Raise max_steps, or use more keys or fewer clients")
     if not any(_could_fail(search) for search in searches):
-        note = "no read was answered, so nothing was tested. Read each key at the end"
-        return Judgement("Inconclusive", note, is_vacuous=True)
+        note = "no read was answered, so nothing was tested"
+        return Judgement("Inconclusive", note, next_step="Read each key at the end", is_vacuous=True)
     return Judgement("Pass", "a valid order explains all operations")
 
 

@@ -13,7 +13,7 @@ from simharness.simulator.checks.histories.linearizability import (
     is_sequentially_consistent,
 )
 from simharness.simulator.checks.histories.operations import EVENT, read_operations
-from simharness.simulator.scenario.checks import CheckResult, Trace, check, tracked_result
+from simharness.simulator.scenario.checks import CheckResult, Trace, check, tracked_result, undecided_result
 
 
 @check(safety=True)
@@ -51,7 +51,7 @@ def _judge_run(run: Trace, judge: Callable[..., Judgement], model: str, max_step
     operations = read_operations((event.host, event.event) for event in events)
     judgement = judge(operations, model, max_steps=max_steps)
     if judgement.outcome == "Inconclusive":
-        return tracked_result(0, ())
+        return undecided_result(judgement.note, judgement.next_step)
     completed_count = sum(operation.is_ok for operation in operations)
     return tracked_result(completed_count, [events[index] for index in _evidence_indices(judgement)])
 

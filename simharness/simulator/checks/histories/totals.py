@@ -50,9 +50,9 @@ def total_queue(
     if reasons := [f"{reason}: {_list_items(items)}" for reason, items in wrong.items() if items]:
         return must_be_read(Judgement("Fail", "; ".join(reasons)))
     if not required:
-        return must_be_read(
-            Judgement("Inconclusive", "nothing was acknowledged, so nothing was tested", is_vacuous=True)
-        )
+        note = "nothing was acknowledged, so nothing was tested"
+        next_step = "Check that writes succeed without faults, and retry those that fail"
+        return must_be_read(Judgement("Inconclusive", note, next_step=next_step, is_vacuous=True))
     return must_be_read(Judgement("Pass", f"none of {required.total()} acknowledged items is lost"))
 
 

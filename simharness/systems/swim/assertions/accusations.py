@@ -67,11 +67,13 @@ class _NoNewAccusationChecker(Checker):
     def on_passed(self, _at_ns: int) -> None:
         without_view = [peer for peer in self._peers if not self._views.is_complete(peer)]
         if without_view:
-            self.inconclusive(self._views.describe_missing(without_view[0]))
+            self.inconclusive(*self._views.describe_missing(without_view[0]))
         elif any(self._holds_alive(observer, subject) for observer in self._peers for subject in self._peers):
             self.conclude("Pass")
         else:
-            self.inconclusive("no peer holds another Alive, so no flap was possible")
+            self.inconclusive(
+                "no peer holds another Alive, so no flap was possible", "Begin the window after the peers have joined"
+            )
 
     def _holds_alive(self, observer: str, subject: str) -> bool:
         return observer != subject and self._state(observer, subject) == ALIVE

@@ -22,7 +22,7 @@ from simharness.extension import (
     Subscription,
 )
 from simharness.systems.swim.assertions.cluster import Cluster, Views, describe_belief, single_peer_errors
-from simharness.systems.swim.assertions.events import ALIVE, UNKNOWN
+from simharness.systems.swim.assertions.events import ALIVE, CHECK_WHILE_UP, UNKNOWN
 
 
 class AllAliveAt(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_at"):
@@ -140,7 +140,7 @@ class _AllAliveChecker(Checker):
     def pass_unless_missing(self, peers_without_view: list[str]) -> None:
         """Decide the verdict when no known view shows a violation."""
         if peers_without_view:
-            self.inconclusive(self.views.describe_missing(peers_without_view[0]))
+            self.inconclusive(*self.views.describe_missing(peers_without_view[0]))
         else:
             self.conclude("Pass")
 
@@ -214,7 +214,7 @@ class _AllAliveThroughoutChecker(_AllAliveChecker):
             self._open_window()
         if at_ns == self._end_ns and self.outcome is None:
             if self._peer_was_down:
-                self.inconclusive("one of the peers was down during the window, so it had no view")
+                self.inconclusive("one of the peers was down during the window, so it had no view", CHECK_WHILE_UP)
             else:
                 self.pass_unless_missing([peer for peer in self.peers if peer not in self._peers_with_view])
 

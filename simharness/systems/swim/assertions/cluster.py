@@ -25,7 +25,15 @@ from simharness.extension import (
     recorded_mutation,
     whole_stream,
 )
-from simharness.systems.swim.assertions.events import TRANSITION, UNKNOWN, ReportedEvents
+from simharness.systems.swim.assertions.events import (
+    ADD_SNAPSHOTS,
+    CHECK_WHILE_UP,
+    RECORD_IT,
+    TRANSITION,
+    UNKNOWN,
+    MissingInput,
+    ReportedEvents,
+)
 
 _BUNDLED_KINDS: Final = ("swim", "stage")
 _PROCESS_KINDS: Final = ("program", "executable")
@@ -231,13 +239,15 @@ class Views:
             return (*sorted(records), whole_stream(at_ns))
         return records
 
-    def describe_missing(self, observer: str) -> str:
+    def describe_missing(self, observer: str) -> MissingInput:
         """Say why the view of `observer` is not known."""
         if not self.status.is_up(observer):
-            return f"{observer} is down, so it has no view"
+            return MissingInput(f"{observer} is down, so it has no view", CHECK_WHILE_UP)
         if observer in self.reporters:
-            return f"{observer} recorded no `{TRANSITION}` event in time, so its view is unknown"
-        return f"{observer} has no state snapshot for the time to check. Add `snapshots`, or set `snapshot_every_ms`"
+            return MissingInput(
+                f"{observer} recorded no `{TRANSITION}` event in time, so its view is unknown", RECORD_IT
+            )
+        return MissingInput(f"{observer} has no state snapshot for the time to check", ADD_SNAPSHOTS)
 
     def belief(self, observer: str, subject: str) -> Belief | None:
         """Return what `observer` believes about `subject`, or None if it is down or no record says.

@@ -21,7 +21,16 @@ from simharness.extension import (
     Subscription,
 )
 from simharness.systems.swim.assertions.cluster import Belief, Cluster, Views, describe_belief, single_peer_errors
-from simharness.systems.swim.assertions.events import ALIVE, DEAD, TRANSITION, UNKNOWN
+from simharness.systems.swim.assertions.events import (
+    ADD_SNAPSHOTS,
+    ALIVE,
+    CHECK_WHILE_UP,
+    DEAD,
+    RECORD_IT,
+    TRANSITION,
+    UNKNOWN,
+    MissingInput,
+)
 
 
 class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="convergence_after"):
@@ -183,8 +192,8 @@ class _EventuallyChecker(Checker):
 
         if at_ns == self._deadline_ns and self.outcome is None:
             if self._last_counterexample is None:
-                reason = missing_input or self.describe_unproven(live)
-                self.inconclusive(reason or "no instant in the window has the views of all live observers")
+                no_instant = MissingInput("no instant in the window has the views of all live observers", ADD_SNAPSHOTS)
+                self.inconclusive(*(missing_input or self.describe_unproven(live) or no_instant))
             else:
                 self.note = self._last_counterexample.note
                 self.conclude("Fail", *self._last_counterexample.evidence)
@@ -193,19 +202,20 @@ class _EventuallyChecker(Checker):
         """Return the observers whose views count now."""
         return [observer for observer in self._observers if self.views.status.is_up(observer)]
 
-    def describe_missing(self, observers: list[str]) -> str:
-        """Say why the views of `observers` cannot be checked now, or return "" if they can."""
+    def describe_missing(self, observers: list[str]) -> MissingInput | None:
+        """Say why the views of `observers` cannot be checked now, or return None if they can."""
         if not observers:
-            return self.views.reported.describe_missing(TRANSITION, self._observers) or "no observer is up"
+            no_observer = MissingInput("no observer is up", CHECK_WHILE_UP)
+            return self.views.reported.describe_missing(TRANSITION, self._observers) or no_observer
         for observer in observers:
             if not self.views.is_complete(observer):
                 return self.views.describe_missing(observer)
-        return ""
+        return None
 
-    def describe_unproven(self, observers: list[str]) -> str:
-        """Say why views without a counterexample still do not prove the condition, or return "" if they do."""
+    def describe_unproven(self, observers: list[str]) -> MissingInput | None:
+        """Say why views without a counterexample still do not prove the condition, or return None if they do."""
         del observers
-        return ""
+        return None
 
     def belief(self, observer: str, subject: str) -> Belief:
         """Return an entry of a complete view. An observer counts itself as Alive, so that views can be equal."""
@@ -281,19 +291,20 @@ class _PeerDetectedDeadWithinChecker(_EventuallyChecker):
         members = self.views.reported.members
         return [peer for peer in super().live_observers() if peer in members or peer not in self._reporters]
 
-    def describe_missing(self, observers: list[str]) -> str:
+    def describe_missing(self, observers: list[str]) -> MissingInput | None:
         """Also require that each reporter once knew the peer. Otherwise its missing entry proves nothing."""
         for observer in observers:
             if observer in self._reporters and observer not in self._reported_the_peer:
-                return f"{observer} recorded no `{TRANSITION}` event about {self._peer}"
+                return MissingInput(f"{observer} recorded no `{TRANSITION}` event about {self._peer}", RECORD_IT)
         return super().describe_missing(observers)
 
-    def describe_unproven(self, observers: list[str]) -> str:
+    def describe_unproven(self, observers: list[str]) -> MissingInput | None:
         """Name a reporter that lost its entry in a restart. It has forgotten the peer, not detected its death."""
         for observer in observers:
             if observer in self._reporters and not self.views.has_reported(observer, self._peer):
-                return f"{observer} has restarted, and has recorded no `{TRANSITION}` event about {self._peer} since"
-        return ""
+                reason = f"{observer} has restarted, and has recorded no `{TRANSITION}` event about {self._peer} since"
+                return MissingInput(reason, "Choose observers that do not restart")
+        return None
 
     def find_counterexample(self, observers: list[str]) -> _Counterexample | None:
         """Return the first belief that the peer is not Dead."""

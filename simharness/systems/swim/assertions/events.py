@@ -5,7 +5,7 @@ wrong, so `ReportedEvents` validates their events and tells the checkers what is
 """
 
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 from simharness.errors import InputError
 from simharness.extension import Payload, SnapshotView, Subscription
@@ -21,6 +21,18 @@ SUSPECT: Final = "Suspect"
 DEAD: Final = "Dead"
 _STATES: Final = (ALIVE, SUSPECT, DEAD, UNKNOWN)
 _OPTIONAL_FIELDS: Final = ("from", "probe_kind")
+
+
+class MissingInput(NamedTuple):
+    """Why an assertion cannot be decided, as the arguments of `Checker.inconclusive`."""
+
+    reason: str
+    next_step: str
+
+
+RECORD_IT: Final = "Make the host record that event, or check a later time"
+ADD_SNAPSHOTS: Final = "Add `snapshots`, or set `snapshot_every_ms`"
+CHECK_WHILE_UP: Final = "Check a time at which the peers are up"
 
 
 class ReportedEvents:
@@ -47,10 +59,10 @@ class ReportedEvents:
             Subscription(kind, "host_id", peer, self._on_event) for kind in self._allowed for peer in self._reporters
         )
 
-    def describe_missing(self, kind: str, peers: Iterable[str]) -> str:
-        """Name the reporters among `peers` that have recorded no event of `kind`. Return "" if there are none."""
+    def describe_missing(self, kind: str, peers: Iterable[str]) -> MissingInput | None:
+        """Name the reporters among `peers` that have recorded no event of `kind`. Return None if there are none."""
         silent = [peer for peer in peers if peer in self._reporters and (peer, kind) not in self._kinds_seen]
-        return f"{', '.join(silent)} recorded no `{kind}` event" if silent else ""
+        return MissingInput(f"{', '.join(silent)} recorded no `{kind}` event", RECORD_IT) if silent else None
 
     def _on_event(self, _at_ns: int, host: str | None, event: Payload, _key: int) -> None:
         assert host is not None

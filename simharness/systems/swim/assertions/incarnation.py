@@ -115,8 +115,11 @@ class _SelfIncarnationBoundedChecker(Checker):
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
         """Pass if the peer's incarnation is known and the run was not `cut` short."""
         if missing_input := self._reported.describe_missing(INCARNATION_BUMPED, [self._peer]):
-            self.inconclusive(f"{missing_input}, so its incarnation is unknown. Record the initial number too")
+            self.inconclusive(f"{missing_input.reason}, so its incarnation is unknown", "Record the initial number too")
         elif self._is_bundled and self._first_record_ns is None:
-            self.inconclusive(f"{self._peer} has no event and no state snapshot, so it may never have run")
+            self.inconclusive(
+                f"{self._peer} has no event and no state snapshot, so it may never have run",
+                "Start it, or add `snapshots`",
+            )
         else:
-            self.conclude("Inconclusive" if cut else "Pass")
+            self.pass_unless_cut(cut)

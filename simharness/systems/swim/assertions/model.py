@@ -69,9 +69,12 @@ class _SwimRulesHoldChecker(Checker):
     def on_end(self, _end_ns: int, *, cut: bool) -> None:
         """Pass if a model ran and the run was not `cut` short."""
         if self._model_has_run:
-            self.conclude("Inconclusive" if cut else "Pass")
+            self.pass_unless_cut(cut)
         else:
-            self.inconclusive("no node of the bundled SWIM with `check_model = true` sent a probe")
+            self.inconclusive(
+                "no node of the bundled SWIM with `check_model = true` sent a probe",
+                "Set that option, on a node that has peers",
+            )
 
 
 def _describe_violation(host: str | None, event: Payload) -> str:

@@ -36,6 +36,7 @@ from simharness.systems.swim.assertions.events import (
     SUSPECT,
     TRANSITION,
     UNKNOWN,
+    MissingInput,
     ReportedEvents,
 )
 
@@ -258,17 +259,19 @@ class _ProbeChecker(Checker):
     def on_passed(self, _at_ns: int) -> None:
         """Decide the outcome at the end of the window."""
         if missing_input := self._describe_missing():
-            self.inconclusive(missing_input)
+            self.inconclusive(*missing_input)
         else:
             self.conclude("Pass")
 
-    def _describe_missing(self) -> str:
-        """Name an input without which a violation could have gone unnoticed, or return ""."""
+    def _describe_missing(self) -> MissingInput | None:
+        """Name an input without which a violation could have gone unnoticed, or return None."""
         if not self._probe_completed_in_window:
-            return f"the window has no `{PROBE_ACKED}` or `{PROBE_TIMED_OUT}` event to or from {self._peer}"
+            reason = f"the window has no `{PROBE_ACKED}` or `{PROBE_TIMED_OUT}` event to or from {self._peer}"
+            return MissingInput(reason, "Make the host record those events, or widen the window")
         observers = [peer for peer in self._pairs if peer in self._reported.members and peer in self._reporters]
         if any(self._pairs[observer].suspicion_timeout_ns is None for observer in observers):
-            return "the suspicion timeout is unknown. Set `suspicion_timeout_ns` (`suspicion_timeout_ms` in a property)"
+            next_step = "Set `suspicion_timeout_ns` (`suspicion_timeout_ms` in a property)"
+            return MissingInput("the suspicion timeout is unknown", next_step)
         missing_transitions = self._reported.describe_missing(TRANSITION, observers)
         return missing_transitions or self._reported.describe_missing(PROBE_ACKED, [self._peer, *observers])
 

@@ -18,7 +18,7 @@ from simharness.extension import (
     Subscription,
 )
 from simharness.systems.swim.assertions.cluster import Cluster, Views, describe_belief
-from simharness.systems.swim.assertions.events import ALIVE, DEAD, TRANSITION, UNKNOWN
+from simharness.systems.swim.assertions.events import ALIVE, CHECK_WHILE_UP, DEAD, TRANSITION, UNKNOWN
 
 
 class DeadPeerResurrectsWithin(SafetyAssertion, frozen=True, kw_only=True, tag="dead_peer_resurrects_within"):
@@ -113,7 +113,7 @@ class _DeadPeerResurrectsWithinChecker(Checker):
     def on_passed(self, at_ns: int) -> None:
         """Decide the verdict at the deadline."""
         if not self._views.status.is_up(self._peer):
-            self.inconclusive(f"{self._peer} is down at the deadline")
+            self.inconclusive(f"{self._peer} is down at the deadline", CHECK_WHILE_UP)
             return
         reported = self._views.reported
         connected = self._views.status.connected_to(self._peer, reported.members)
@@ -130,8 +130,11 @@ class _DeadPeerResurrectsWithinChecker(Checker):
             evidence, self.note = min(violations)
             self.conclude("Fail", *self._views.failure_evidence(at_ns, held_dead, evidence))
         elif missing_input := reported.describe_missing(TRANSITION, members):
-            self.inconclusive(missing_input)
+            self.inconclusive(*missing_input)
         elif not held_dead:
-            self.inconclusive(f"no observer that can reach {self._peer} recorded a `{TRANSITION}` of it to Dead")
+            self.inconclusive(
+                f"no observer that can reach {self._peer} recorded a `{TRANSITION}` of it to Dead",
+                "Keep the peer down for longer",
+            )
         else:
             self.conclude("Pass")

@@ -68,6 +68,6 @@ class _PeerStaysDeadChecker(Checker):
         if at_ns < self._end_ns:
             self.wake(self._end_ns)
         elif without_view := [peer for peer in self._observers if not self._views.is_complete(peer)]:
-            self.inconclusive(self._views.describe_missing(without_view[0]))
+            self.inconclusive(*self._views.describe_missing(without_view[0]))
         else:
             self.conclude("Pass")

@@ -7,7 +7,7 @@ so it can test progress while some other peer has a permanent fault.
 
 from simharness import Scenario, fault
 from simharness.extension import Checker, EvidenceRef, SafetyAssertion, SnapshotView
-from simharness.systems.swim.assertions.events import DEAD, UNKNOWN
+from simharness.systems.swim.assertions.events import ADD_SNAPSHOTS, DEAD, UNKNOWN
 
 
 class KnowEachOther(SafetyAssertion, frozen=True, kw_only=True, tag="know_each_other"):
@@ -62,7 +62,7 @@ class _KnowEachOtherChecker(Checker):
     def on_passed(self, _at_ns: int) -> None:
         """Decide the verdict at the end of the run, when no snapshot has failed."""
         if self._last_checked is None:
-            self.conclude("Inconclusive")
+            self.inconclusive("no peer has a state snapshot from `from_ns` on", ADD_SNAPSHOTS)
         else:
             self.conclude("Pass", self._last_checked)
 

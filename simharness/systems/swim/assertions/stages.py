@@ -21,6 +21,7 @@ from simharness.extension import (
     recorded_mutation,
 )
 from simharness.systems.swim.assertions.cluster import Cluster
+from simharness.systems.swim.assertions.events import ADD_SNAPSHOTS
 
 
 class WorkerAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="worker_alive_throughout"):
@@ -147,7 +148,10 @@ class _WorkerAliveThroughoutChecker(Checker):
             if self._has_started:
                 self.conclude("Pass")
             else:
-                self.inconclusive(f"{self._peer} recorded no `stage_lifecycle` event to Running")
+                self.inconclusive(
+                    f"{self._peer} recorded no `stage_lifecycle` event to Running",
+                    "Start the stage, or check a later time",
+                )
 
     def _on_stop(self, ref: EvidenceRef) -> None:
         """Fail if the stage stops inside the window. Otherwise keep the record for the check at the window's start."""
@@ -200,13 +204,12 @@ class _NameResolvesWithinChecker(Checker):
     def on_passed(self, _at_ns: int) -> None:
         """Decide the verdict at the deadline, when some observer still has not shown the name."""
         if not self._last_snapshot:
-            self.inconclusive(
-                "no observer has a state snapshot in the window. Add `snapshots`, or set `snapshot_every_ms`"
-            )
+            self.inconclusive("no observer has a state snapshot in the window", ADD_SNAPSHOTS)
             return
         if self._without_registry:
             self.inconclusive(
-                f"{min(self._without_registry)} has no state snapshot with a `name_registry` in the window"
+                f"{min(self._without_registry)} has no state snapshot with a `name_registry` in the window",
+                "Choose observers whose snapshots have that field",
             )
             return
         evidence = [ref for observer, ref in self._last_snapshot.items() if observer not in self._resolved]

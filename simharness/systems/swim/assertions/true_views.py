@@ -18,7 +18,7 @@ from simharness.extension import (
     Subscription,
     recorded_mutation,
 )
-from simharness.systems.swim.assertions.events import ALIVE, DEAD, UNKNOWN
+from simharness.systems.swim.assertions.events import ADD_SNAPSHOTS, ALIVE, CHECK_WHILE_UP, DEAD, UNKNOWN
 
 
 class ViewsAreTrue(SafetyAssertion, frozen=True, kw_only=True, tag="views_are_true"):
@@ -129,8 +129,10 @@ class _ViewsAreTrueChecker(Checker):
         evidence = [self._evidence[observer] for observer in with_snapshot]
         if observers and len(with_snapshot) == len(observers):
             self.conclude("Pass", *evidence)
+        elif observers:
+            self.inconclusive("an observer has no state snapshot at `at_ns`", ADD_SNAPSHOTS, *evidence)
         else:
-            self.conclude("Inconclusive", *evidence)
+            self.inconclusive("no observer is up", CHECK_WHILE_UP)
 
     def _true_members(self, at_ns: int) -> tuple[str, ...]:
         return tuple(

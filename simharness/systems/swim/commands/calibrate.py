@@ -162,6 +162,8 @@ def _check_output(out: Path) -> None:
 
 
 def _print_comparison(text: Sequence[str], verdict: MetricVerdict) -> None:
+    if verdict is MetricVerdict.INCONCLUSIVE:
+        text = [*text, "undecided    too few metrics could be judged. Use longer runs, and an idle machine for --live"]
     print("\n".join([*text, f"verdict      {verdict}\n"]))
 
 

@@ -62,6 +62,9 @@ class TrainingChecker(Checker):
     job, neither `_start` nor any handler is called.
     """
 
+    next_step = "Raise `duration_ns`, or use shorter and fewer faults"
+    """The advice for a run whose `summary` is not enough to pass."""
+
     def __init__(self, scenario: Scenario) -> None:
         super().__init__()
         self._commits = 0
@@ -88,22 +91,23 @@ class TrainingChecker(Checker):
         """Give the verdict for a run without a violation."""
         del end_ns
         if not self._has_job:
-            self._settle(enough=False, note="no training job: it has one train_hub and at least one train_worker")
+            self.inconclusive("no training job", "Add one train_hub and at least one train_worker")
+        elif cut:
+            self.cut_short()
         elif not self._commits:
-            self._settle(enough=False, note="no step was committed")
+            self.inconclusive("no step was committed", TrainingChecker.next_step)
         else:
-            enough, note = self.summary()
-            self._settle(enough=enough and not cut, note=note)
+            is_enough, self.note = self.summary()
+            if is_enough:
+                self.conclude("Pass")
+            else:
+                self.inconclusive(self.note, self.next_step)
 
     def fail(self, note: str, *evidence: EvidenceRef) -> None:
         """Report a violation. Only the first is kept, and the caller continues to run."""
         if self.outcome is None:
             self.note = note
             self.conclude("Fail", *evidence)
-
-    def _settle(self, *, enough: bool, note: str) -> None:
-        self.note = note
-        self.conclude("Pass" if enough else "Inconclusive")
 
 
 def handlers_of(reader: object) -> dict[str, Handler]:

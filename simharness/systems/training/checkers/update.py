@@ -71,6 +71,8 @@ class TrainUpdateMatchesReferenceChecker(TrainingChecker):
     An apply that cannot be checked adds its state to `_unjudged`, until another replica's apply succeeds.
     """
 
+    next_step = "Use a model with a reference, uneven shards or batch sizes, and a learning rate that converges"
+
     def __init__(self, scenario: Scenario, min_discriminating: int = 0) -> None:
         self._min_discriminating = min_discriminating
         super().__init__(scenario)

@@ -23,4 +23,4 @@ class CapacityChecker(sim.extension.Checker):
             self.violated(sim.extension.EvidenceRef(at_ns, "", key))
 
     def on_end(self, end_ns, *, cut):
-        self.conclude("Inconclusive" if cut else "Pass")
+        self.pass_unless_cut(cut)

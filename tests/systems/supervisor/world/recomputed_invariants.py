@@ -257,8 +257,10 @@ class RecomputedInvariants(Checker):
     def on_end(self, end_ns: int, *, cut: bool) -> None:
         """Conclude without an end of the quiet phase."""
         del end_ns, cut
-        self.note = "no peer is a supervisor" if self._world is None else "the run ends before its quiet phase is over"
-        self.conclude("Inconclusive")
+        if self._world is None:
+            self.inconclusive("no peer is a supervisor", "Add one, or remove this assertion")
+        else:
+            self.inconclusive("the run ends before its quiet phase is over", "Raise `duration_ns`")
 
     def _add(self, invariant: str, message: str) -> None:
         self._broken.append((invariant, message))

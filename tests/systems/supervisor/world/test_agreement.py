@@ -187,11 +187,11 @@ def test_verdicts_of_settled_and_unfinished_jobs() -> None:
     assert notes == ["3 versions, 1 objects, 2 calls; the record was tampered with, and refused", "8000 quiet steps"]
     assert folded(history([*records, settled | {"steps": 8_001}]))[0][1].outcome == "Fail"
     for made, peer, note in (
-        (history(records), JOB, "the run ends before its quiet phase is over"),
+        (history(records), JOB, "the run ends before its quiet phase is over. Raise `duration_ns`"),
         (
             history([*records, settled]),
             PeerDecl(id="job", kind="echo", initial_state="ready", kind_config={}),
-            "no peer is a supervisor",
+            "no peer is a supervisor. Add one, or remove this assertion",
         ),
     ):
         both, notes = folded(made, peer)

@@ -137,7 +137,7 @@ def test_discrimination() -> None:
     even = ring(shard_sizes=[3, 3, 3])
     judged, note = verdicts(steps(even, 4))[I1]
     assert judged.outcome == "Inconclusive"
-    assert note.endswith(" 0 discriminating")
+    assert " 0 discriminating. Use a model with a reference, uneven shards" in note
     alone = Job(workers=1)
     judged, note = verdicts(steps(alone, 4))[I1]
     assert judged.outcome == "Pass"
@@ -146,7 +146,7 @@ def test_discrimination() -> None:
     for wanted, outcome in ((1, "Pass"), (3, "Pass"), (99, "Inconclusive")):
         (judged, note), *_ = verdicts(uneven, [TrainUpdateMatchesReference(min_discriminating=wanted)]).values()
         assert judged.outcome == outcome
-    assert note.endswith("99 wanted")
+    assert "99 wanted. " in note
 
 
 def test_orphans_are_listed() -> None:
