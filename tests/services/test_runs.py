@@ -55,7 +55,7 @@ FAILURES = {
     "fails_without_restart": ("test", "api has ended"),
     "fails_to_become_ready": (
         "test",
-        "it listens on no TCP port. Does it bind 0.0.0.0:80?\nIts last output:\n  booting\n  listening",
+        "other peers cannot reach. Bind 0.0.0.0:80\nIts last output:\n  booting\n  listening",
     ),
     "fails_with_a_wrong_name": ("test", "no such service; choose from api"),
 }
