@@ -189,6 +189,7 @@ def test_a_limit_on_the_command_line_leaves_out_the_search_that_failed(tmp_path:
     assert (code, known(tmp_path), "in 9 examples" in text, "stays" in text) == (0, [], True, False), text
 
 
+@pytest.mark.nightly
 def test_a_search_that_is_repeated_is_not_called_skipped(tmp_path: Path) -> None:
     """The first failure is fixed, and the same search finds another one."""
     options = ("--hypothesis-seed=5", "--sim-examples=8")
