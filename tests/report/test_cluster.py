@@ -67,9 +67,12 @@ def history_of(run) -> History:
     return failure_history(Timeline(run), SampledStates([], {}, run.end_ns), run.first_failure)
 
 
-def error(text):
-    fields = {"error": text, "signature": "S", "traceback": f"Traceback\n{text}", "ended_test": True}
+def error(text, **marks):
+    fields = {"error": text, "signature": "S", "traceback": f"Traceback\n{text}", "ended_test": True, **marks}
     return 9_000, "test", "ProgramFailed", fields
+
+
+VERDICT = error("AssertionError: a cycle", is_workload_verdict=True)
 
 
 def violation(*ids, reasons=()):
@@ -94,9 +97,7 @@ STORY = (
 
 
 def test_a_workload_has_its_proof_and_then_faults_leaders_and_logs():
-    run = failed_run(
-        *STORY, violation(2, 0, reasons=["it missed 2", "it ended first"]), error("AssertionError: a cycle")
-    )
+    run = failed_run(*STORY, violation(2, 0, reasons=["it missed 2", "it ended first"]), VERDICT)
     history = history_of(run)
     assert [run.first_failure.claim, *run.first_failure.report, *cluster_lines(history)] == [
         "a cycle",
@@ -121,7 +122,7 @@ def test_a_workload_has_its_proof_and_then_faults_leaders_and_logs():
 
 
 def test_a_proof_without_operations_is_told_until_the_end():
-    run = failed_run(*STORY, violation(), error("AssertionError: a cycle"))
+    run = failed_run(*STORY, violation(), VERDICT)
     assert (run.first_failure.claim, run.first_failure.report) == ("a cycle", [])
     assert "  6.000 s  db-3: ERROR after the proof" in cluster_lines(history_of(run))
 
@@ -142,7 +143,7 @@ def test_log_lines_replace_the_events_that_led_to_another_error():
 
 def test_the_first_loss_of_data_ranks_above_nearer_faults():
     loss = (1_500, "db-1", "ProgramDataLost", {"losses": ["'log' is gone"], "more": 0})
-    run = failed_run(*STORY, loss, violation(3, 2), error("AssertionError: a cycle"))
+    run = failed_run(*STORY, loss, violation(3, 2), VERDICT)
     faults, *_ = history_of(run).sections
     assert section_lines(faults, 3)[1] == "  1.500 s  db-1: (after the power cut, 'log' is gone)"
 
@@ -153,7 +154,7 @@ def test_replicas_that_do_not_talk_are_not_a_cluster():
 
 
 def test_the_timeline_has_a_lane_for_each_member_and_numbers_the_proof():
-    run = failed_run(*STORY, violation(2, 0), error("AssertionError: a cycle"))
+    run = failed_run(*STORY, violation(2, 0), VERDICT)
     chart = cluster_chart(run, 0, run.end_ns, width=1_000)
     assert [name for _, name in chart.labels] == ["db-1", "db-2", "db-3", "proxy"]
     assert [kind for kind, _ in chart.legend] == ["ok", "refused", "unknown", "fault", "leader"]

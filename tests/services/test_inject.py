@@ -56,7 +56,7 @@ def test_a_pass_counts_faults_by_hand(tmp_path: Path, workers: str) -> None:
     project(tmp_path, test_hand="from tests.services.apps.injected import stalls_and_restarts as test_hand")
     done = run_pytest(tmp_path, "-q", "-n", workers, "--sim-jobs=1", "--sim-examples=2", "--sim-json=results.json")
     assert (
-        "2 examples, 2 with a fault. No fault point was found for a single fault.\n"
+        "2 examples, 2 with a fault. The search added no faults: the test has no `with world.faults():`, or never reached it.\n"
         "  Hit: peer_kill 2 (once 2), restart 2 (api-2 2), stall 2 (api-1 2).\n"
         "  Not tried: message_loss, which had no effect.\n"
     ) in done.stdout
@@ -94,7 +94,7 @@ def test_reports_say_how_large_a_fault_is_and_when_in_its_block_it_begins() -> N
     delay = sim.fault.RelayBuffer(links=link("api-1", "api-2"), floor_ns=S // 4, duration_ns=S)
     after = sim.fault.After(event=FAULTS_BEGAN, delay_ns=13 * S // 4)
     assert name_faults([sim.fault.Triggered(after=after, mutation=delay)]) == [
-        "relay buffer of 0.250 s: api-1 to api-2, 3.250 s into `world.faults` block 1"
+        "delay of 0.250 s: api-1 to api-2, 3.250 s into `world.faults` block 1"
     ]
     run = sim.simulate(scenario_of(injected.moves_a_clock))
     assert [span.label for span in faults_of(run.trace, run.termination.at_ns)] == ["clock offset of -0.500 s"]

@@ -17,7 +17,15 @@ from simharness.simulator.process_formats.program_events import PROCESS_KINDS
 from simharness.simulator.process_formats.service_test import TEST_PEER
 from simharness.simulator.scenario.checks import Trace
 from simharness.simulator.scenario.fault_ends import ends
-from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, ProcessExit, ProcessSignal
+from simharness.simulator.scenario.mutations import (
+    GiveCommand,
+    Mutation,
+    PeerKill,
+    PeerResurrect,
+    ProcessExit,
+    ProcessSignal,
+    Restart,
+)
 from simharness.support.units import seconds
 
 _FAULT_LABELS: Final = {
@@ -40,6 +48,8 @@ class FaultSpan(NamedTuple):
     end_ns: int
     targets: tuple[str, ...] = ()
     """The peers that it hits most: its `peer`, the smaller side of a cut, or the common ends of its links."""
+    is_instant: bool = False
+    """Whether the fault has no duration, like a connection reset."""
 
 
 def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
@@ -48,20 +58,23 @@ def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
     faults = []
     for index, mutation in enumerate(applied):
         duration_ns = getattr(mutation, "duration_ns", None)
-        if mutation.is_end(trace.scenario):
-            continue
+        if mutation.is_end(trace.scenario) or isinstance(mutation, GiveCommand | Restart):
+            continue  # the kills of a restart are separate mutations
+        is_instant = duration_ns is None and not mutation.is_lasting()
         if mutation.is_lasting():
             end_times = (other.at_ns for other in applied[index + 1 :] if ends(other, mutation, trace.scenario))
             fault_end_ns = next(end_times, end_ns)
         elif duration_ns is None:
-            continue  # a command, or a restart (whose kills are separate mutations)
+            fault_end_ns = mutation.at_ns
         elif duration_ns == 0:
             fault_end_ns = end_ns
         else:
             fault_end_ns = mutation.at_ns + duration_ns
         fields = msgspec.to_builtins(mutation)
         fault_end_ns = min(fault_end_ns, end_ns)
-        span = FaultSpan(fault_label(fields), fields.get("peer"), mutation.at_ns, fault_end_ns, _targets(fields))
+        span = FaultSpan(
+            fault_label(fields), fields.get("peer"), mutation.at_ns, fault_end_ns, _targets(fields), is_instant
+        )
         if isinstance(mutation, ProcessSignal):
             span = _extend_to_exit(span, applied, trace, end_ns)
         faults.append(span)

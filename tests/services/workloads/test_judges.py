@@ -98,7 +98,7 @@ def test_a_legal_history_passes(name):
 
 
 FAILING = [
-    ("", 1, Register(), op("write", 1, **REFUSED), op("read", None, 1)),
+    ("not linearizable", 1, Register(), op("write", 1, **REFUSED), op("read", None, 1)),
     ("is lost at db (lost: 1)", 2, Set(), op("add", 1), op("read_all", None, [1]), op("read_all", None, [], "b")),
     ("was not added", 2, Set(), op("add", 1, **REFUSED), op("read_all", None, [1])),
     ("never delivered (lost: 1)", 2, Queue(), enqueue(1), dequeue()),

@@ -40,12 +40,12 @@ def test_a_correct_store_passes_through_a_restart(name):
 
 NOTES = {
     "own": "a token is given out twice",
-    "register": "",
-    "async": "",
+    "register": "not linearizable",
+    "async": "not linearizable",
     "set": "an acknowledged write is lost at db",
     "queue": "an acknowledged item is never delivered",
     "lock": "the fencing token does not rise",
-    "watch": "never sees the acknowledged write",
+    "watch": "the subscribers disagree",
     "list-append": "Incompatible orders",
 }
 

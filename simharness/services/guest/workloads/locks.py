@@ -78,8 +78,8 @@ class Lock(Workload):
         holds = self._holds(history)
         certain_holds = [hold for hold in holds if hold.start < hold.end]
         if not certain_holds:
-            note = "each lease may have expired before its `acquire` returned. Make the lease longer"
-            return Judgement("Inconclusive", note, is_vacuous=True)
+            note = "each lease may have expired before its `acquire` returned"
+            return Judgement("Inconclusive", note, next_step="Make the lease longer", is_vacuous=True)
         for first, second in permutations(certain_holds, 2):
             if first.start <= second.start < first.end:
                 note = f"{second.grant.client} gets the lock while {first.grant.client} holds it"

@@ -64,16 +64,15 @@ def _judge(transactions: Transactions, level: Level) -> Judgement:
     if violation := next(cycles.cycle_violations(transactions, edges, level), None):
         return _failure(violation, level)
     if not any(history.reads for history in transactions.keys.values()):
-        note = "no transaction with a read committed, so nothing was tested. Read each key at the end"
-        return Judgement("Inconclusive", note, is_vacuous=True)
+        note = "no transaction with a read committed, so nothing was tested"
+        return Judgement("Inconclusive", note, next_step="Read each key at the end", is_vacuous=True)
     if not any(_could_see_append(history, transactions) for history in transactions.keys.values()):
-        note = "no read could have seen a committed append, so nothing was tested. "
-        note += "Check that appends can commit, and read each key at the end"
-        return Judgement("Inconclusive", note, is_vacuous=True)
+        note = "no read could have seen a committed append, so nothing was tested"
+        next_step = "Check that appends can commit, and read each key at the end"
+        return Judgement("Inconclusive", note, next_step=next_step, is_vacuous=True)
     if level == "snapshot isolation" and not cycles.can_order_unobserved(transactions, edges):
-        note = "snapshot isolation depends on the order of committed appends that no read shows. "
-        note += "Read each key at the end, from a member that is up to date"
-        return Judgement("Inconclusive", note)
+        note = "snapshot isolation depends on the order of committed appends that no read shows"
+        return Judgement("Inconclusive", note, next_step="Read each key at the end, from a member that is up to date")
     return Judgement("Pass", f"{len(transactions.committed)} committed transactions keep the level {level!r}")
 
 
