@@ -9,7 +9,6 @@ and the test function, then `_check_forbidden_kinds`, `_check_blocks` and `_wait
 These methods have underscores only to keep them out of the public API.
 """
 
-import socket
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -19,7 +18,7 @@ from functools import partial
 from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction, isroutine
 from subprocess import CalledProcessError, CompletedProcess
 from types import AsyncGeneratorType, GeneratorType, TracebackType
-from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar, Unpack
 
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.outage_errors import (
@@ -33,44 +32,35 @@ from simharness.processes.guest.stall_gate import STALL_GATE
 from simharness.processes.guest.unmocked import sleep
 from simharness.search.service_rules.long_faults import MAX_SHORT_NS
 from simharness.services.guest.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
-from simharness.services.guest.closed_port import why_closed
 from simharness.services.guest.fault_block import BlockState, FaultBlock
 from simharness.services.guest.injected_faults import faults_on_replicas, refuse
 from simharness.services.guest.leader_watch import LeaderWatch
 from simharness.services.guest.peer_channel import call, record
-from simharness.services.guest.readiness import ServiceNotReadyError
+from simharness.services.guest.readiness import OUTPUT_LINES_IN_ERROR, Readiness, ServiceNotReadyError, extra_seconds
 from simharness.services.guest.rejections import raise_first, refusing_mistakes
 from simharness.services.guest.workloads.client_class import WHERE
 from simharness.services.guest.workloads.run import WorkloadRun
 from simharness.services.guest.workloads.settings import checked_settings
 from simharness.services.guest.workloads.workload import Workload
-from simharness.services.shared.commands import COMMAND_PORT
 from simharness.services.shared.world_requests import (
     DEFAULT_FAULTS,
     FAULTS,
     GetEvents,
-    GetExtraTime,
     GetFaultTimeLeft,
     GetOutput,
-    GetStatus,
     HasDeadWorkers,
     Inject,
     IsCutOff,
-    ReplicaState,
-    ReplicaStatus,
-    StartPeer,
     StartsPeer,
     StopsPeer,
 )
 from simharness.services.system.definitions import ServiceSystem, as_tuple
-from simharness.services.system.ready_line import ReadyLine
 from simharness.simulator.disk.corruption import FILE_CORRUPTED
 from simharness.simulator.process_formats.program_events import Excuse, untagged
 from simharness.simulator.process_formats.service_test import (
     EVENTS_READ,
     FAULTS_BEGAN,
     MISTAKES,
-    SERVICE_READY,
     TEST_PEER,
 )
 from simharness.simulator.scenario.fault_arguments import checked_kinds, checked_outage_ms
@@ -107,11 +97,6 @@ _REPLACEMENT_SECONDS: Final = 30
 """After the test function, a supervisor has this long to replace a thread or task that has died."""
 _LAST_CALL_SECONDS: Final = 2
 """The last call of `eventually` begins at its deadline, so it gets this long to return."""
-_QUIET_SECONDS: Final = 10
-"""How long a preset's first start waits for its `ReadyLine` before probing the server's port."""
-_LOADING_SECONDS: Final = 0.25
-"""How long startup waits for a busy server to go idle, which some never do. It allows 250,000 system
-calls."""
 _LAZY_ITERATORS: Final = (GeneratorType, AsyncGeneratorType, map, filter)
 _OVERLAP_ERROR: Final = "a block cannot overlap another one, or a partition by hand: the end of one partition heals all"
 _ONE_CHECK_ERROR: Final = (
@@ -121,7 +106,6 @@ _ONE_WORKLOAD_ERROR: Final = (
     "call it once, in the test function and outside `world.faults`. "
     "To choose the faults, pass `faults=world.faults(...)`"
 )
-_OUTPUT_LINES_IN_ERROR: Final = 15
 _CLIENT_ERROR: Final = 400
 _GRPC_REFUSALS: Final = (
     *("INVALID_ARGUMENT", "NOT_FOUND", "ALREADY_EXISTS", "PERMISSION_DENIED"),
@@ -131,11 +115,6 @@ _GRPC_REFUSALS: Final = (
 
 def _fetch_events(kind: str) -> list[dict[str, Any]]:
     return untagged(call(GetEvents(kind)))  # type: ignore[no-any-return]  # a list stays a list
-
-
-def _extra_seconds(elapsed: float) -> float:
-    """Return how much long faults add to a limit that began `elapsed` seconds ago."""
-    return int(call(GetExtraTime(round(elapsed * NS_PER_S)))) / NS_PER_S
 
 
 def _is_permanent(error: Exception) -> bool:
@@ -222,8 +201,7 @@ class World:
         self._system = system
         self._has_begun = False
         """False during startup and `prepare`, when blocks are not allowed."""
-        self._needs_probe: dict[str, bool] = {}
-        """For each preset peer that has been ready: whether it stayed silent and had to be probed."""
+        self._readiness = Readiness(system)
         self._killed_peers: list[str] = []
         """The peers that the test has taken down, and that stay off until it starts them."""
         self._is_partitioned = False
@@ -264,7 +242,7 @@ class World:
             _RETRY_SECONDS,
             TimeoutError,
             on_retry=_record_retry,
-            extra_seconds=_extra_seconds,
+            extra_seconds=extra_seconds,
         )
         return attempts.run()  # type: ignore[no-any-return]  # the result of `function`
 
@@ -296,8 +274,8 @@ class World:
                 return False
             elapsed = time.monotonic() - began
             limit = seconds + _LAST_CALL_SECONDS
-            # `_extra_seconds` takes virtual time, so call it only once the plain limit has passed.
-            if elapsed > limit and elapsed > limit + _extra_seconds(elapsed):
+            # `extra_seconds` takes virtual time, so call it only once the plain limit has passed.
+            if elapsed > limit and elapsed > limit + extra_seconds(elapsed):
                 raise AssertionError(f"no success in {seconds} s; the last call succeeded only after {elapsed:.0f} s")
             return True
 
@@ -308,7 +286,7 @@ class World:
             seconds,
             AssertionError,
             on_retry=_record_poll,
-            extra_seconds=_extra_seconds,
+            extra_seconds=extra_seconds,
         )
         return attempts.run()  # type: ignore[no-any-return]  # as above
 
@@ -367,7 +345,7 @@ class World:
         result = run_command(service, name, extra_words)
         if check and result.returncode != 0:
             error = CalledProcessError(result.returncode, result.args, result.stdout, result.stderr)
-            if last_lines := (result.stdout + result.stderr).splitlines()[-_OUTPUT_LINES_IN_ERROR:]:
+            if last_lines := (result.stdout + result.stderr).splitlines()[-OUTPUT_LINES_IN_ERROR:]:
                 error.add_note("\n  ".join(["Its last output:", *last_lines]))
             raise error
         return result
@@ -761,7 +739,7 @@ class World:
         """Give the services time to replace long-lived threads or tasks that an outage has killed."""
         if not self._system.services:
             return
-        for pause in growing_pauses(_REPLACEMENT_SECONDS, _extra_seconds):
+        for pause in growing_pauses(_REPLACEMENT_SECONDS, extra_seconds):
             if not call(HasDeadWorkers(), bool):
                 break
             sleep(pause)
@@ -814,90 +792,7 @@ class World:
         return [peer for group in groups for peer in group]
 
     def _start_all(self) -> None:
-        """Start the services in dependency order, and wait until all are ready."""
-        waiting = self._system.by_peer
-        ready = list[str]()
-        while waiting:
-            due = [peer for peer, service in waiting.items() if set(self._peers(service.after)).issubset(ready)]
-            for peer in due:
-                del waiting[peer]
-                call(StartPeer(peer))
-            self._wait_until_ready(due)
-            ready += due
-        for peer in [peer for peer in ready if isinstance(self._system.by_peer[peer].ready, int)]:
-            # Servers such as gunicorn open their port before they load the application. Wait for
-            # the loading too, so that it becomes part of the startup that examples share.
-            for pause in growing_pauses(_LOADING_SECONDS, first=0.005):
-                if not call(GetStatus(peer, ""), ReplicaStatus).is_computing:
-                    break
-                sleep(pause)
+        self._readiness.start_all()
 
     def _wait_until_ready(self, peers: Iterable[str]) -> None:
-        waited = 0.0
-        for peer in [peer for peer in peers if peer not in self._killed_peers]:
-            service = self._system.by_peer[peer]
-            pauses = growing_pauses(service.ready_seconds, _extra_seconds, first=0.005)
-            probe_after = min(_QUIET_SECONDS, service.ready_seconds / 2)
-            while reason := self._why_not_ready(peer, is_late=waited >= probe_after) or self._why_no_commands(peer):
-                pause = next(pauses, None)
-                if pause is None:
-                    self._raise_not_ready(peer, f"is not ready after {service.ready_seconds} s: {reason}")
-                sleep(pause)
-                waited += pause
-            record(SERVICE_READY, service=peer)
-
-    def _why_not_ready(self, peer: str, *, is_late: bool) -> str | None:
-        """Return why a peer is not ready yet, or None if it is. Raise if it has ended for good."""
-        ready = self._system.by_peer[peer].ready
-        text = ready.text if isinstance(ready, ReadyLine) else ready
-        status = call(GetStatus(peer, text if isinstance(text, str) else ""), ReplicaStatus)
-        may_exit = ready is None or (isinstance(text, str) and status.has_printed)  # a job, such as a migration
-        if status.state is ReplicaState.FAILED or (status.state is ReplicaState.EXITED and not may_exit):
-            self._raise_not_ready(peer, "has ended")
-        if status.state in (ReplicaState.WAITING, ReplicaState.DOWN):
-            return "it is not running"
-        if status.state is ReplicaState.STOPPING:
-            return "it has got its stop signal, and has not ended"
-
-        if isinstance(ready, ReadyLine):
-            return self._why_preset_not_ready(peer, ready, has_printed=status.has_printed, is_late=is_late)
-        if isinstance(ready, str):
-            return None if status.has_printed else f"it has not printed {ready!r}"
-        try:
-            if isinstance(ready, int):
-                socket.create_connection((peer, ready), timeout=1).close()
-            elif ready is not None and not ready(peer):
-                return "its function `ready` returns a false value"
-        except Exception as error:  # noqa: BLE001  # a user's function may raise anything
-            reason = why_closed(ready, status.listening) if isinstance(ready, int) else None
-            return reason or f"{type(error).__name__}: {error}"
-        return None
-
-    def _why_no_commands(self, peer: str) -> str | None:
-        """Return why a peer cannot run its `commands` yet, or None if it can or has none."""
-        if not self._system.by_peer[peer].commands:
-            return None
-        if call(GetStatus(peer, ""), ReplicaStatus).state is ReplicaState.EXITED:
-            self._raise_not_ready(peer, "has ended, so it cannot run its `commands`. Move its main command to `setup`")
-        try:
-            socket.create_connection((peer, COMMAND_PORT), timeout=1).close()
-        except OSError as error:
-            return f"its command server does not answer: {error}"
-        return None
-
-    def _why_preset_not_ready(self, peer: str, ready: ReadyLine, *, has_printed: bool, is_late: bool) -> str | None:
-        # On the first start, probe only once the line is overdue. Later, repeat what worked before.
-        should_probe = self._needs_probe.get(peer, is_late)
-        if has_printed or (should_probe and ready.answers(peer)):
-            self._needs_probe[peer] = not has_printed
-            return None
-        reason = f"it has not printed {ready!r}"
-        if should_probe:
-            reason += f" or answered on port {ready.port}. For another port, pass `ready`"
-        return reason
-
-    def _raise_not_ready(self, peer: str, reason: str) -> NoReturn:
-        lines = [f"  {line}" for line in call(GetOutput(peer), list[str])[-_OUTPUT_LINES_IN_ERROR:]]
-        raise ServiceNotReadyError(
-            "\n".join([f"{peer} {reason}", "Its last output:" if lines else "It has no output.", *lines])
-        )
+        self._readiness.wait_for([peer for peer in peers if peer not in self._killed_peers])

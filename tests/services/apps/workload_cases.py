@@ -35,10 +35,11 @@ class UniqueTokens(sim.workloads.Workload):
         return sim.checks.Judgement("Pass", "all tokens differ")
 
 
+_REGISTER = sim.workloads.Register(keys=range(6))  # the first writes after a loss cannot hide it on all keys
 WORKLOADS = {
     "own": (UniqueTokens(), Client),
-    "register": (sim.workloads.Register(), Client),
-    "async": (sim.workloads.Register(), AsyncClient),
+    "register": (_REGISTER, Client),
+    "async": (_REGISTER, AsyncClient),
     "set": (sim.workloads.Set(), Client),
     "queue": (sim.workloads.Queue(in_order=True), Client),
     "lock": (sim.workloads.Lock(LEASE_SECONDS), Client),

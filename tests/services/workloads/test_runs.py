@@ -64,6 +64,7 @@ def test_a_run_is_deterministic():
     assert run_of(cases.restarts_correct, "async").digest == run_of(cases.restarts_correct, "async").digest
 
 
+@pytest.mark.nightly
 def test_a_search_finds_and_shrinks_the_planted_bug():
     _, failure = search_of(cases.searches_forgetful)
     assert "an acknowledged write is lost" in failure.headline
