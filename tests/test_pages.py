@@ -16,6 +16,7 @@ NIGHTLY = (
     "docs/tutorials/flaky.md",
     "docs/tutorials/membership.md",
     "docs/tutorials/race.md",
+    "docs/tutorials/replicated_store.md",
 )
 
 

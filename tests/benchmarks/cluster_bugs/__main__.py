@@ -1,4 +1,4 @@
-"""How soon a search finds public bugs of etcd and ZooKeeper, and how far it shrinks them.
+"""How soon a search finds public bugs of etcd, Sentinel and ZooKeeper, and how far it shrinks them.
 
 `python -m tests.benchmarks.cluster_bugs [--seeds N...] [TEST...]` prints a row for each test and seed. A test is a name in
 `project/`, or the path of another test file. The old versions of etcd must be in the folders `$ETCD_VERSIONS/etcd-VERSION`,
@@ -25,10 +25,11 @@ from tests.benchmarks.recall import cpu_clock
 
 PROJECT: Final = Path(__file__).with_name("project")
 TESTS: Final = {
-    "etcd_11456": "test_etcd.py::test_a_lock_has_a_fencing_token",
-    "etcd_14370": "test_etcd.py::test_one_old_member",
-    "etcd_14370_fixed": "test_etcd.py::test_one_member",
-    "etcd_20418": "test_etcd.py::test_three_members",
+    "etcd_11456": "test_old_etcd.py::test_a_lock_has_a_fencing_token",
+    "etcd_14370": "test_old_etcd.py::test_one_old_member",
+    "etcd_14370_fixed": "test_old_etcd.py::test_one_member",
+    "etcd_20418": "test_etcd.py::test_register",
+    "sentinel": "test_sentinel.py::test_set",
     "zookeeper_1675": "test_zookeeper.py::test_register",
 }
 _POLL_SECONDS: Final = 0.5
