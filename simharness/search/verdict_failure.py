@@ -156,8 +156,8 @@ def _program_error(verdict: Verdict, records: Sequence[Record]) -> EventRecord |
     """Return the event of a program's error, if the failed assertion forbids such errors."""
     if verdict.failing is None or not forbids_program_failures(verdict.parameters):
         return None
-    line = verdict.failing.event_or_snapshot_ref.partition(":")[2]
-    record = in_bundle_order(records)[0][int(line)] if line else None
+    number = verdict.failing.event_number
+    record = None if number is None else in_bundle_order(records).events[number]
     return record if isinstance(record, EventRecord) else None
 
 
@@ -195,11 +195,11 @@ def _evidence_lines(verdict: Verdict, records: Sequence[Record]) -> list[str]:
     events, _ = in_bundle_order(records)
     lines = [verdict.note] if verdict.note else []
     for evidence in verdict.evidence_near_failure(_MAX_EVIDENCE_LINES):
-        file, _, line_number = evidence.event_or_snapshot_ref.partition(":")
-        if line_number:
-            lines.append(f"{file}:{line_number}  {_quoted(events[int(line_number)])}")
+        reference = evidence.event_or_snapshot_ref
+        if evidence.event_number is not None:
+            lines.append(f"{reference}  {_quoted(events[evidence.event_number])}")
         else:  # a snapshot is a whole file
-            lines.append(f"{file} at {milliseconds(evidence.virtual_time_ns)}")
+            lines.append(f"{reference} at {milliseconds(evidence.virtual_time_ns)}")
     return lines
 
 

@@ -133,7 +133,7 @@ def test_the_page_shows_steps_commands_and_answers(simharness: Terminal, file: s
     for text in ("2 faults, 2 commands", "fetch raised AssertionError", "<code>state.save()</code>"):
         assert text in page
     assert sorted(re.findall(r'<text class="command"[^>]*>(.*?)<', page)) == ["ok", "save('k', 'v')"]
-    assert "<title>a: save(k, v) -&gt; ok" in page
+    assert "<title>a: save(k, v) -&gt; None" in page
     assert "prove the failure" not in page
 
 

@@ -12,7 +12,7 @@ from simharness.report.story.cluster import members_of
 from simharness.report.story.failure_history import History, HistoryRow, Section, cluster_lines, section_lines
 from simharness.report.story.history_builder import failure_history
 from simharness.report.story.run_report import RunReport, failed_check
-from simharness.report.story.server_logs import telling_lines
+from simharness.report.story.server_logs import rank_log_lines
 from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline
 from simharness.search.program_report import program_report
@@ -180,7 +180,7 @@ def test_the_size_of_a_timeline_does_not_grow_with_the_operations():
     ],
 )
 def test_a_log_line_loses_its_own_clock_and_thread(line, message):
-    assert [line.text for line in telling_lines(numbered(printed(1, "a", line)), [0])] == [message]
+    assert [line.text for line in rank_log_lines(numbered(printed(1, "a", line)), [0])] == [message]
 
 
 def test_noise_repeats_and_a_busy_member_do_not_hide_other_lines():
@@ -191,7 +191,7 @@ def test_noise_repeats_and_a_busy_member_do_not_hide_other_lines():
         printed(4, "a", "\tat Leader.run: exception"),
         printed(5, "b", "ERROR cannot read the disk"),
     )
-    lines = [line.text for line in telling_lines(events, [0])]
+    lines = [line.text for line in rank_log_lines(events, [0])]
     assert lines[:2] == ["became candidate at term 0", "ERROR cannot read the disk"]
     assert lines[2:] == [f"WARN {name} is slow" for name in "abcdefgh"]
 

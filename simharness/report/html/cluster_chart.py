@@ -197,7 +197,7 @@ def _operation_spans(run: RunReport) -> list[_Span]:
         if operation.end is not None:
             outcome = "refused" if operation.is_refused else "ok"
         number = number_in_proof.get(recorded.invocation.number)
-        _, _, call = str(recorded).partition(": ")
+        call = recorded.call_text
         span = _Span(
             lane=operation.member or str(operation.client),
             start_ns=recorded.invocation.at_ns,

@@ -1,7 +1,8 @@
 """Work out what happened to the members of a cluster before a failure: faults, changes of leader and log lines.
 
-A *member* is a server of a service test whose replicas talk to each other, or that runs a workload or
-names a leader. The leader is known only from `LeaderNamed` events. The report does not guess it.
+A service test has a *cluster* if replicas of one service talk to each other, a workload runs, or a leader is named.
+Its *members* here are the peers of all services, not only those that clients connect to.
+The leader is known only from `LeaderNamed` events. The report does not guess it.
 
 A property whose history fails has no members, but its faults are listed in the same way.
 """
@@ -12,7 +13,7 @@ from typing import Final, NamedTuple
 from simharness.report.story.failure_history import HistoryRow, Section
 from simharness.report.story.fault_spans import FaultSpan
 from simharness.report.story.run_report import FailedCheck, RunReport
-from simharness.report.story.server_logs import telling_lines
+from simharness.report.story.server_logs import rank_log_lines
 from simharness.report.story.timeline import distance_ns
 from simharness.simulator.checks.histories.operations import EVENT
 from simharness.simulator.process_formats.program_events import PROGRAM_DATA_LOST
@@ -138,7 +139,7 @@ def _log_rows(run: RunReport, instants_ns: Sequence[int], end_ns: int) -> list[H
         start_ns = next((event.at_ns for event in run.trace.of_kind(TEST_BEGAN)), 0)
     members = members_of(run)
     events = [event for event in run.trace.events if event.host in members and start_ns <= event.at_ns <= end_ns]
-    lines = telling_lines(events, instants_ns)[:_MAX_LOG_LINES]
+    lines = rank_log_lines(events, instants_ns)[:_MAX_LOG_LINES]
     return [
         HistoryRow(line.event.at_ns, line.event.number, str(line.event.host), line.text, rank=rank)
         for rank, line in enumerate(lines)

@@ -9,7 +9,7 @@ from simharness.simulator.scenario.mutations import ConnectionReset
 
 
 def mark_injected_resets(messages: Sequence[Message], trace: Trace) -> None:
-    """Update the readings of the injected resets, and of the requests on the connections that they have closed."""
+    """Mark injected resets, and the requests that they cut off, by replacing `Message.reading` in place."""
     hits = {
         (event.at_ns, event.host, event.event["target"])
         for event in trace.of_kind(PROGRAM_SOCKET_FAULT)

@@ -162,9 +162,9 @@ def failed_check(verdict: Verdict, events: Sequence[Event]) -> FailedCheck:
 
 def _cited_event(item: Evidence, events: Sequence[Event]) -> Event:
     """Return the event that a verdict cites. A snapshot, or the end of the run, appears as an event without fields."""
-    file, _, number = item.event_or_snapshot_ref.partition(":")
-    if number:  # events.ndjson:<number>
-        return events[int(number)]
+    if item.event_number is not None:
+        return events[item.event_number]
+    file = item.event_or_snapshot_ref
     if "/" in file:  # snapshots/<host>/...
         host = file.split("/")[1]
         return Event(NOT_IN_TRACE, item.virtual_time_ns, host, "snapshot", {})

@@ -20,7 +20,7 @@ from simharness.simulator.scenario.checks import Event
 
 _OUTPUT_KINDS: Final = (PROGRAM_PRINTED, "ProgramLogged", "ProgramEnded")
 _FEW_LINES: Final = 6
-"""If a member has at most this many different lines, they need no score."""
+"""If a member has at most this many distinct lines, keep those with a score of 0 too."""
 
 _TOPICS: Final = (
     r"leader|master|primary|follower|replica|standby|candidate|quorum",
@@ -54,7 +54,7 @@ class LogLine(NamedTuple):
     """How many topics it mentions."""
 
 
-def telling_lines(events: Sequence[Event], instants_ns: Sequence[int]) -> list[LogLine]:
+def rank_log_lines(events: Sequence[Event], instants_ns: Sequence[int]) -> list[LogLine]:
     """Return the lines that may explain a failure, the most likely first.
 
     Args:

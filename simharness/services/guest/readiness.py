@@ -49,7 +49,7 @@ class Readiness:
 
     def start_all(self) -> None:
         """Start the services in dependency order, and wait until all are ready."""
-        waiting = self._system.by_peer
+        waiting = dict(self._system.by_peer)
         ready = list[str]()
         while waiting:
             due = [peer for peer, service in waiting.items() if self._peers_before(service).issubset(ready)]
@@ -75,7 +75,7 @@ class Readiness:
         Raises:
             ServiceNotReadyError: If one is not ready in time, or has ended.
         """
-        waited = 0.0
+        waited = 0.0  # for all peers, because they start together
         for peer in peers:
             service = self._system.by_peer[peer]
             pauses = growing_pauses(service.ready_seconds, extra_seconds, first=0.005)

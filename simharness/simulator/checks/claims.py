@@ -68,7 +68,7 @@ def suggests_hang(verdict: Verdict) -> bool:
         return False
     has_minimum_count = bool(verdict.parameters.get("min"))
     # Only references to single events contain a colon, as in `events.ndjson:12`.
-    cites_event = any(":" in item.event_or_snapshot_ref for item in verdict.evidence)
+    cites_event = any(item.event_number is not None for item in verdict.evidence)
     return has_minimum_count or not cites_event
 
 

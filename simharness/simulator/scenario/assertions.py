@@ -144,6 +144,12 @@ class Evidence(msgspec.Struct, frozen=True):
     virtual_time_ns: int
     event_or_snapshot_ref: str
 
+    @property
+    def event_number(self) -> int | None:
+        """The line in `events.ndjson`, or None for a snapshot or the whole stream."""
+        _, _, number = self.event_or_snapshot_ref.partition(":")
+        return int(number) if number else None
+
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one assertion in one run: its `Outcome`, and the records that support it (§10.2).

@@ -132,6 +132,26 @@ class ReadsOnly(Client):
         super().write(key, value)
 
 
+class CannotReconnect(Client):
+    """Its first write after the warm-up fails, and so does the next `connect`."""
+
+    is_broken = False
+
+    def connect(self):
+        if CannotReconnect.is_broken:
+            CannotReconnect.is_broken = False
+            raise ConnectionRefusedError
+        self.session = self.socket
+
+    def write(self, key, value):
+        if self.is_broken:
+            raise ConnectionResetError
+        super().write(key, value)
+
+    def close(self):
+        self.session.close()
+
+
 @contextmanager
 def breaking(client_class):
     client_class.is_broken = True
@@ -204,6 +224,7 @@ MISTAKES = {
         write=refuse
     ),
     "db does not answer the final reads even without faults": with_client(connect=refuse),
+    "no `is_leader` has succeeded even without faults": with_client(is_leader=refuse),
     "must be a class, or a `functools.partial` of one": partial(check, client=lambda member: None),
     "must be an instance of a workload": partial(check, workload=sim.workloads.Register),
     "`judge` must return a `sim.checks.Judgement`": partial(check, workload=Pings(verdict=False)),
@@ -215,6 +236,7 @@ MISTAKES = {
     "outside `world.faults`": inside_a_block,
 }
 OUTCOMES = {
+    "cannot reconnect": lambda world: check(world, client=CannotReconnect, faults=breaking(CannotReconnect), seconds=4),
     "never recovers": lambda world: check(world, faults=outage(world, ends=False)),
     "refuses all writes": lambda world: check(world, client=ReadsOnly, faults=breaking(ReadsOnly)),
     "has a bug under faults": lambda world: check(world, client=BrokenByFaults, faults=breaking(BrokenByFaults)),

@@ -107,6 +107,12 @@ def test_other_failures(name, error):
     assert re.search(error, failure["error"])
 
 
+def test_a_client_that_has_not_connected_is_not_closed():
+    run = run_of(cases.runs_a_case, "cannot reconnect")
+    assert (events(run, "ProgramFailed"), len(events(run, "TestReturned"))) == ([], 1)
+    assert any(operation.is_refused for operation in history_of(run))
+
+
 def test_a_history_without_a_successful_write_is_inconclusive():
     run = run_of(cases.runs_a_case, "refuses all writes")
     (rejection,) = events(run, "TestRejected")

@@ -40,11 +40,9 @@ class ClientClass:
             raise ArgumentError(WHERE, f"{self.name} needs `def __init__(self, member)`, which gets a host name")
 
         expected = [*calls, CONNECT, CLOSE, IS_LEADER]
-        self._unused_methods = [
-            name
-            for name, _ in inspect.getmembers(self._class, callable)
-            if not name.startswith("_") and all(name != call.name for call in expected)
-        ]
+        expected_names = [call.name for call in expected]
+        public_methods = [name for name, _ in inspect.getmembers(self._class, callable) if not name.startswith("_")]
+        self._unused_methods = [name for name in public_methods if name not in expected_names]
         for call in expected:
             self._check(call)
         self.calls = {call.name: call for call in calls if self.has(call)}

@@ -1,7 +1,7 @@
 """Call an instance of the user's client class, with a timeout.
 
-Each instance lives in its own thread, with an event loop if its class is async. A call that blocks
-for ever therefore blocks only that thread. The instance is then abandoned, and the next call
+Each instance lives in its own thread, with an event loop if its class is async. A call that never
+returns therefore blocks only that thread. The instance is then abandoned, and the next call
 creates a new one, as after any error with an unknown outcome.
 """
 
@@ -113,8 +113,8 @@ class Connection:
         self._on_late_error = on_late_error
         self._thread: _PlainThread | _LoopThread | None = None
         """None until the first call, and after `close`."""
-        self._instances: list[Any] = []
-        """The thread's instance, once its constructor has returned. That may be after the timeout."""
+        self._instance: Any = None
+        """The thread's instance. It is None until `__init__` and `connect` have succeeded."""
 
     def call(self, call: Call, *arguments: object) -> Any:
         """Call a method of the client, and return its result as `call.returns` describes it.
@@ -125,7 +125,7 @@ class Connection:
         """
         if self._thread is None:
             self._open()
-        result = self._run(partial(getattr(self._instances[0], call.name), *arguments))
+        result = self._run(partial(getattr(self._instance, call.name), *arguments))
         if call.returns is None:
             return None
         try:
@@ -138,12 +138,12 @@ class Connection:
     def close(self) -> Future[Any] | None:
         """Abandon the instance, if there is one. The returned future ends when the instance has closed."""
         thread = self._thread
-        instances = self._instances
         if thread is None:
             return None
+        can_close = self._instance is not None and self.client_class.has(CLOSE)
+        closed = thread.submit(self._instance.close if can_close else lambda: None)
         self._thread = None
-        has_close = self.client_class.has(CLOSE)
-        closed = thread.submit(lambda: instances[0].close() if instances and has_close else None)
+        self._instance = None
         closed.add_done_callback(self._check_late)
         closed.add_done_callback(lambda _: thread.stop())
         return closed
@@ -151,15 +151,15 @@ class Connection:
     def _open(self) -> None:
         thread_class = _LoopThread if self.client_class.is_async else _PlainThread
         self._thread = thread_class(f"client of {self.member}")
-        self._instances = instances = list[Any]()
         try:
-            self._run(lambda: instances.append(self.client_class.create(self.member)))
+            instance = self._run(partial(self.client_class.create, self.member))
             if self.client_class.has(CONNECT):
-                self._run(instances[0].connect)
+                self._run(instance.connect)
         except NoResultError as error:
             error.is_refused = True  # the operation itself was not even sent
             self.close()
             raise
+        self._instance = instance
 
     def _run(self, function: Callable[[], Any]) -> Any:
         assert self._thread is not None

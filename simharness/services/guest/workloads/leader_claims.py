@@ -4,9 +4,11 @@ A leader that is isolated or paused may still claim its role after the others ha
 So the leader is the member whose claim is the newest.
 """
 
+import threading
+
 from simharness.services.guest.peer_channel import record
 from simharness.services.guest.workloads.client_class import IS_LEADER
-from simharness.services.guest.workloads.connection import Connection, NoResultError
+from simharness.services.guest.workloads.connection import Connection
 from simharness.simulator.process_formats.service_test import LEADER_NAMED
 
 
@@ -17,14 +19,19 @@ class LeaderClaims:
         self._claimants: list[str] = []
         """The members whose latest answer was yes, in the order in which they began to say so."""
         self._leader: str | None = None
+        self._lock = threading.Lock()
 
     def ask(self, connection: Connection) -> None:
-        """Ask one member. Without an answer, its previous one stands."""
-        member = connection.member
-        try:
-            is_leader = connection.call(IS_LEADER)
-        except NoResultError:
-            return
+        """Ask one member. Each member may be asked from its own thread.
+
+        Raises:
+            NoResultError: If it does not answer. Its previous answer then stands.
+        """
+        is_leader = connection.call(IS_LEADER)
+        with self._lock:
+            self._add_answer(connection.member, is_leader=bool(is_leader))
+
+    def _add_answer(self, member: str, *, is_leader: bool) -> None:
         if not is_leader:
             self._claimants = [claimant for claimant in self._claimants if claimant != member]
             return

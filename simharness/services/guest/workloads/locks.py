@@ -40,6 +40,9 @@ class Lock(Workload):
       if the lock is taken. It may also wait for the lock.
     - `release()` gives up the lock that this client has just acquired.
 
+    A failed `release` is not retried, and an `acquire` without a result is never released. So the lock must free itself,
+    through a lease or when `close()` ends the session.
+
     Source: Kleppmann, "How to do distributed locking", 2016.
 
     Args:
@@ -86,7 +89,8 @@ class Lock(Workload):
                 return violation(note, first.grant, second.grant, first.release)
         with_tokens = [hold for hold in holds if hold.grant.result is not True]
         for first, second in permutations(with_tokens, 2):
-            # A late reply may belong to an old grant. Its end shows the order only if the lock is still held then.
+            # If the reply arrived within the lease, the lock was still held then, so the reply's time orders the grant.
+            # A later reply may belong to an old grant, so only the start of `acquire` counts.
             second_granted_after = second.start if second.start < second.end else second.grant.start
             is_earlier = first.start < second_granted_after
             if first.grant.result == second.grant.result or (is_earlier and first.grant.result > second.grant.result):

@@ -46,11 +46,12 @@ class Recorder:
         record(EVENT, type=INVOKE, id=number, **request)
         return number
 
-    def succeed(self, number: int, result: object) -> None:
-        """Record the result of an operation."""
+    def succeed(self, number: int, call: Call, result: object) -> None:
+        """Record the result of an operation. The event has none if the workload ignores it."""
         operation = self.operations[number]
         self.operations[number] = replace(operation, result=result, end=time.monotonic_ns())
-        record(EVENT, type="ok", id=number, client=operation.client, result=result)
+        fields = {} if call.returns is None else {"result": result}
+        record(EVENT, type="ok", id=number, client=operation.client, **fields)
 
     def fail(self, number: int, error: NoResultError) -> None:
         """Record that an operation was refused, or that its outcome stays unknown."""
@@ -62,10 +63,20 @@ class Recorder:
         record(EVENT, type=outcome, id=number, client=operation.client, error=str(error))
 
     def ids_of(self, operations: Iterable[Operation]) -> list[int]:
-        """Return the ids of operations that a checker cites. A checker works on copies, whose values may differ."""
+        """Return the ids of operations that a checker cites.
+
+        A checker may cite copies with other values, but it must keep `client`, `start` and `end`.
+
+        Raises:
+            ValueError: If an operation is not part of the history.
+        """
         ids = {(known.client, known.start, known.end): number for number, known in enumerate(self.operations)}
         identities = [(operation.client, operation.start, operation.end) for operation in operations]
-        return [ids[identity] for identity in identities if identity in ids]
+        if not all(identity in ids for identity in identities):
+            raise ValueError(
+                "the judgement cites an operation that is not in the history. Keep its client and its times"
+            )
+        return [ids[identity] for identity in identities]
 
 
 class RecordingClient:
@@ -117,5 +128,5 @@ class RecordingClient:
         except NoResultError as error:
             self._recorder.fail(number, error)
             raise
-        self._recorder.succeed(number, result)
+        self._recorder.succeed(number, call, result)
         return result

@@ -18,6 +18,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import wait
 from contextlib import AbstractContextManager, suppress
 from functools import partial
+from itertools import cycle, islice
 from typing import Any, Final, NoReturn
 
 from simharness.processes.guest.error_marks import ErrorMark, add_mark
@@ -65,9 +66,9 @@ class WorkloadRun:
         """The errors of other threads that must end the test."""
         self._connections: list[Connection] = []
         members = settings.members
+        connections = [self._connect(member) for member in islice(cycle(members), settings.clients)]
         self._clients = [
-            RecordingClient(f"c{index + 1}", self._connect(members[index % len(members)]), self._recorder)
-            for index in range(settings.clients)
+            RecordingClient(f"c{number}", each, self._recorder) for number, each in enumerate(connections, 1)
         ]
         self._leader_claims = LeaderClaims()
         self._leader_connections = [self._connect(member) for member in members if client_class.has(IS_LEADER)]
@@ -130,9 +131,7 @@ class WorkloadRun:
 
     def _warm_up(self) -> None:
         try:
-            problem = self._try_each_call()
-            for connection in self._leader_connections:
-                self._leader_claims.ask(connection)
+            problem = self._try_each_call() or self._try_is_leader()
         except Exception as error:
             if isinstance(error, AssertionError) or rejection_of(error):
                 raise
@@ -166,6 +165,20 @@ class WorkloadRun:
             sleep(pause)
         return problem
 
+    def _try_is_leader(self) -> str:
+        """Ask until some member has answered. Return what is wrong at the deadline."""
+        for pause in growing_pauses(self._settings.recovery_seconds):
+            errors = []
+            for connection in self._leader_connections:
+                try:
+                    self._leader_claims.ask(connection)
+                except NoResultError as error:
+                    errors.append(error)
+            if not errors or len(errors) < len(self._leader_connections):
+                return ""
+            sleep(pause)
+        return f"no `is_leader` has succeeded even without faults. The last error: {errors[-1]}"
+
     def _missing_calls(self, operations: Sequence[Operation]) -> list[str]:
         succeeded = [operation.call for operation in operations if operation.is_ok]
         return [name for name in self._client_class.calls if name not in succeeded]
@@ -190,27 +203,28 @@ class WorkloadRun:
                 self._is_stopped.wait(self._settings.seconds)
         finally:
             self._is_stopped.set()
+            raise_first(self._errors)  # a client's error must not be hidden by one of the block
         self._join(threads)
 
     def _repeat_in_rounds(self, action: Callable[[], None], began_ns: int) -> None:
         """Call `action` at the start of each round, until the faults are over. Skip the rounds that a slow call misses."""
         round_start_ns = 0
         while not self._is_stopped.is_set():
-            action()
+            with suppress(NoResultError):
+                action()
             elapsed_ns = time.monotonic_ns() - began_ns
             while round_start_ns <= elapsed_ns:
                 round_start_ns += max(_ROUND_NS, round_start_ns // _ROUNDS_AT_FULL_RATE)
             self._is_stopped.wait((round_start_ns - elapsed_ns) / NS_PER_S)
 
     def _take_steps(self, client: RecordingClient) -> None:
-        with suppress(NoResultError):
-            for _ in range(random.randint(1, _MAX_STEPS_PER_ROUND)):
-                self._workload.step(client)
+        for _ in range(random.randint(1, _MAX_STEPS_PER_ROUND)):
+            self._workload.step(client)
 
     # --- the final reads and the judgement -------------------------------------------------------------------------
 
     def _read_finally(self) -> list[str]:
-        """Return the members that answer, but are not up to date. Raise if a member does not answer at all."""
+        """Return the members that answer, but are not up to date. Raise if a member's last attempt got no answer."""
         outcomes: dict[str, bool | NoResultError] = {}
 
         def read(client: RecordingClient) -> None:
@@ -218,7 +232,7 @@ class WorkloadRun:
                 try:
                     outcomes[client.name] = self._finish(client)
                 except NoResultError as error:
-                    outcomes.setdefault(client.name, error)
+                    outcomes[client.name] = error
                 if outcomes[client.name] is True:
                     return
                 sleep(pause)
@@ -248,7 +262,8 @@ class WorkloadRun:
         if not isinstance(judgement, Judgement):
             rule = f"`judge` must return a `sim.checks.Judgement`, or use `assert`. It returns {shown(judgement)}"
             raise ArgumentError(WHERE, rule)
-        if judgement.outcome == "Fail":
+        # Reading the outcome of a vacuous judgement would reject the example before the lagging members are reported.
+        if not judgement.is_vacuous and judgement.outcome == "Fail":
             self._fail(judgement, AssertionError)
         return judgement
 

@@ -53,7 +53,8 @@ class Workload(ABC):
     def judge(self, history: Sequence[Operation]) -> Judgement | None:
         """Return the judgement of a checker, or use `assert`. Only a judgement can name the operations for the report.
 
-        The operations are in the order of their start. Their times are in nanoseconds.
+        The operations are in the order of their start. Their times are in nanoseconds. The history begins with the warm-up,
+        and ends with a call of `finish` by each client, which has returned.
         """
 
 

@@ -94,6 +94,7 @@ def _commit(node: int) -> int:
 
 def cycle_violations(transactions: Transactions, edges: Sequence[Edge], level: Level) -> Iterator[Violation]:
     """Yield violations, with the most basic first. Take only the first, as each search assumes that the earlier ones passed."""
+    # Keep this order. The search for G-single sorts topologically, which needs G0 and G1c to be ruled out.
     searches: dict[Anomaly, Callable[[], Iterator[_Cycle]]] = {
         Anomaly.G0: lambda: _Graph(edges, _WRITE_WRITE).cycles(_WRITE_WRITE),
         Anomaly.G1C: lambda: _Graph(edges, _WRITE_WRITE, _WRITE_READ).cycles(_WRITE_READ),
@@ -117,6 +118,7 @@ def _cycles_with_one_read_write(graph: _SnapshotGraph) -> Iterator[_Cycle]:
     others = [edge for edge in edges if edge.dependency is not _READ_WRITE or is_junction(edge.source)]
     acyclic = _Graph(others, *Dependency)
     # A search for each edge would take quadratic time. Bit masks give all descendants in one pass.
+    # No edge in `others` ends at a junction, so no shift is negative.
     descendants: dict[int, int] = {}
     for node in reversed(list(nx.topological_sort(acyclic.graph))):
         descendants[node] = 0

@@ -1,6 +1,5 @@
 """The result that every checker of a history returns."""
 
-from itertools import zip_longest
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
@@ -67,10 +66,9 @@ class Judgement(Struct, frozen=True):
 
     def __str__(self) -> str:
         """Return the outcome, the reason, and a line for each of the last operations."""
-        lines = [
-            f"  {operation}  [{operation.start} to {operation.end}]" + (f"\n    {reason}" if reason else "")
-            for operation, reason in zip_longest(self.operations, self.reasons)
-        ]
+        lines = [f"  {operation}  [{operation.start} to {operation.end}]" for operation in self.operations]
+        for index, reason in enumerate(self.reasons):
+            lines[index] += f"\n    {reason}"
         if len(lines) > _MAX_SHOWN:
             lines[:-_MAX_SHOWN] = [f"  ({len(lines) - _MAX_SHOWN} earlier operations)"]
         outcome = object.__getattribute__(self, "outcome")  # printing a judgement does not check it

@@ -67,14 +67,23 @@ class Operation(Struct, frozen=True, kw_only=True):
         return self.end is not None and not self.is_refused
 
     def __str__(self) -> str:
-        """Return the operation as a call: `x: put(k1, 7) -> ok`."""
-        place = "" if self.member is None else f" at {self.member}"
-        outcome = "unknown" if self.end is None else format_value(self.result)
-        ending = f" -> {'refused' if self.is_refused else outcome}"
-        if _has_steps(self):
-            return f"{self.client}{place}: {self.call}({_format_steps(self)}){'' if self.is_ok else ending}"
-        given = ", ".join(format_value(value) or "''" for value in (self.key, self.argument) if value is not None)
-        return f"{self.client}{place}: {self.call}({given}){ending}"
+        """Return the client and its call: `x: put(k1, 7) -> ok`."""
+        return f"{client_text(self)}: {call_text(self)}"
+
+
+def client_text(operation: Operation) -> str:
+    """Return the client, with the member that it asked if that is known."""
+    return str(operation.client) if operation.member is None else f"{operation.client} at {operation.member}"
+
+
+def call_text(operation: Operation) -> str:
+    """Return the call with its outcome, as in `put(k1, 7) -> ok`."""
+    outcome = "unknown" if operation.end is None else format_value(operation.result)
+    ending = f" -> {'refused' if operation.is_refused else outcome}"
+    if _has_steps(operation):
+        return f"{operation.call}({_format_steps(operation)}){'' if operation.is_ok else ending}"
+    given = ", ".join(format_value(value) or "''" for value in (operation.key, operation.argument) if value is not None)
+    return f"{operation.call}({given}){ending}"
 
 
 def is_step(step: object) -> bool:

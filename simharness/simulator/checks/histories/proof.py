@@ -10,7 +10,15 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from simharness.simulator.checks.histories.linearizability import NOT_LINEARIZABLE, NOT_SEQUENTIALLY_CONSISTENT
-from simharness.simulator.checks.histories.operations import EVENT, INVOKE, Operation, frozen, read_operations
+from simharness.simulator.checks.histories.operations import (
+    EVENT,
+    INVOKE,
+    Operation,
+    call_text,
+    client_text,
+    frozen,
+    read_operations,
+)
 from simharness.simulator.checks.named_check import MAX_EVIDENCE
 from simharness.simulator.process_formats.service_test import IS_WORKLOAD_VERDICT, WORKLOAD_FAILED
 from simharness.simulator.scenario.assertions import Verdict
@@ -40,11 +48,14 @@ class RecordedOperation(NamedTuple):
         return any(event is not None and event.number in event_numbers for event in (self.invocation, self.completion))
 
     def __str__(self) -> str:
-        """Return the call with its result or error. A long text loses its middle."""
-        operation = self.operation
-        if operation.argument is not None and operation.result is None:  # a write returns nothing
-            operation = replace(operation, result="ok")
-        text = str(operation)
+        """Return the client and its call."""
+        return f"{client_text(self.operation)}: {self.call_text}"
+
+    @property
+    def call_text(self) -> str:
+        """The call with its result or error. A long text loses its middle."""
+        has_result = self.completion is not None and "result" in self.completion.event
+        text = call_text(self.operation if has_result else replace(self.operation, result="ok"))
         if self.completion is not None and (error := self.completion.event.get("error")):
             text += f" ({error})"
         if len(text) <= _MAX_TEXT_CHARS:
@@ -131,8 +142,7 @@ def proof_of(verdict: Verdict, events: Sequence[Event]) -> Proof | None:
     """
     if verdict.outcome != "Fail":
         return None
-    references = [item.event_or_snapshot_ref.partition(":")[2] for item in verdict.evidence]  # events.ndjson:<number>
-    cited = [int(number) for number in references if number]
+    cited = [item.event_number for item in verdict.evidence if item.event_number is not None]
     if verdict.kind in _NOTE_OF_CHECK:
         history = recorded_operations(events)
         operations = [recorded for recorded in history if recorded.is_among(cited)]

@@ -62,8 +62,7 @@ def first_break(verdicts: Sequence[Verdict], events: Sequence[Record]) -> Break 
 
 def _event_index(evidence: Evidence) -> int:
     """Return the index in a `<file>:<index>` reference. A violation by a missing event has no index."""
-    _, _, index = evidence.event_or_snapshot_ref.partition(":")
-    return int(index) if index else _AFTER_ALL_EVENTS
+    return _AFTER_ALL_EVENTS if evidence.event_number is None else evidence.event_number
 
 
 def _step_number(record: EventRecord) -> int:
