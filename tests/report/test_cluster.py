@@ -121,6 +121,15 @@ def test_a_workload_has_its_proof_and_then_faults_leaders_and_logs():
     assert not program_report((event.host, event.event) for event in run.trace.events)
 
 
+def test_a_leader_that_has_stepped_down_has_no_role():
+    named = (10, "test", "LeaderNamed", {"leader": "db-1"})
+    denied = (500, "test", "LeaderNamed", {"leader": None})
+    pause = fault(1_000, kind="peer_pause", peer="db-1", duration_ns=NS_PER_MS)
+    faults, leaders = history_of(failed_run(named, denied, pause, error("KeyError: 7"))).sections
+    assert [row.where for row in faults.rows] == ["db-1"]
+    assert [row.text for row in leaders.rows] == ["is the leader, and has stepped down by 0.500 s"]
+
+
 def test_a_proof_without_operations_is_told_until_the_end():
     run = failed_run(*STORY, violation(), VERDICT)
     assert (run.first_failure.claim, run.first_failure.report) == ("a cycle", [])

@@ -52,23 +52,26 @@ def members_of(run: RunReport) -> list[str]:
 
 
 def leaderships(run: RunReport) -> list[Leadership]:
-    """Return the leaders in order. Each lasts until the test notices the next one. A single server leads nothing."""
+    """Return the leaders in order. Each lasts until the test notices its end. A single server leads nothing."""
     if len(members_of(run)) <= 1:
         return []
     leaders: list[Leadership] = []
+    current = None
     for event in run.trace.of_kind(LEADER_NAMED):
         member = event.event["leader"]
-        if leaders and leaders[-1].member == member:
+        if member == current:
             continue  # each `world.faults` block names its first leader again
-        if leaders:
+        if current is not None:
             leaders[-1] = leaders[-1]._replace(end_ns=event.at_ns)
-        leaders.append(Leadership(member, event.at_ns, run.end_ns))
+        if member is not None:
+            leaders.append(Leadership(member, event.at_ns, run.end_ns))
+        current = member
     return leaders
 
 
 def _with_role(run: RunReport, leaders: Sequence[Leadership], peer: str, at_ns: int) -> str:
     """Return a peer's name with its role at a time, if that is known."""
-    leader = next((each.member for each in reversed(leaders) if each.start_ns <= at_ns), None)
+    leader = next((each.member for each in reversed(leaders) if each.start_ns <= at_ns <= each.end_ns), None)
     test = run.trace.scenario.test
     if leader is None or test is None:
         return peer
@@ -113,7 +116,11 @@ def cluster_sections(
 
     leader_rows = []
     for index, leader in enumerate(leaders):
-        text = f"replaces {leaders[index - 1].member}" if index else "is the leader"
+        text = "is the leader"
+        if index and leaders[index - 1].member != leader.member:
+            text = f"replaces {leaders[index - 1].member}"
+        if leader.end_ns < run.end_ns and all(other.start_ns != leader.end_ns for other in leaders):
+            text += f", and has stepped down by {seconds(leader.end_ns)}"
         rank = distance_from_proof(leader.start_ns, leader.end_ns)
         leader_rows.append(HistoryRow(leader.start_ns, index, leader.member, text, rank=rank))
     # The test notices a leader late, so the first change after the proof may have happened during it.

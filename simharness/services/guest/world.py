@@ -433,7 +433,7 @@ class World:
 
         A method of the client that returns has taken effect, and one that raises `sim.workloads.Refused` has not. After any
         other error or a timeout, the outcome is unknown, and a new instance replaces the client. A programming error, such as
-        a `KeyError`, fails the test. The example is rejected if one of the workload's calls never succeeds after the warm-up.
+        a `KeyError`, fails the test. The example is rejected if one of the workload's calls never succeeds during the faults.
 
         Args:
             workload: An instance of a class of `sim.workloads`, or of your own subclass of `Workload`.

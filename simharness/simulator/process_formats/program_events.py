@@ -206,6 +206,7 @@ class Excuse(StrEnum):
     CORRUPTION = "a fault has corrupted one of its files"
     LOGGED = "caught and logged"
     RETRIED = "retried by the test"
+    UNKNOWN_OUTCOME = "a client of the workload raised it, so the outcome is unknown"
     ALSO_SERIAL = "also raised when the requests run one after the other"
     ACCEPTED = "an accepted finding"
     CUT_OFF = "a trial has cut the test function off"

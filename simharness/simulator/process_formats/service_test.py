@@ -55,7 +55,10 @@ FAULTS_BEGAN: Final = "FaultsBegan"
 - `has_leader`, if the block has a function that names the leader.
 """
 LEADER_NAMED: Final = "LeaderNamed"
-"""The function of a `world.faults` block has named a new `leader`."""
+"""The function of a `world.faults` block, or a client's `is_leader`, has named a new `leader`.
+
+It is None if the previous leader has denied its role.
+"""
 WORKLOAD_ENDED: Final = "WorkloadEnded"
 """The body of a `world.faults` block has ended. The block stays open for background work and recoveries."""
 FAULTS_ENDED: Final = "FaultsEnded"

@@ -1,8 +1,9 @@
 """Test functions with workloads. `tests/services/workloads/test_runs.py` runs them."""
 
+import json
 import time
 from contextlib import contextmanager, nullcontext
-from functools import partial
+from functools import partial, wraps
 
 from hypothesis import settings
 from hypothesis import strategies as st
@@ -177,6 +178,35 @@ class BrokenAfterTimeout(Client):
         super().write(key, value)
 
 
+class BrokenInALoop(BrokenAfterTimeout):
+    async def connect(self):
+        pass
+
+
+class Waits(Client):
+    def acquire(self):
+        while (token := super().acquire()) is None:
+            time.sleep(0.1)
+        return token
+
+
+class Garbled(Client):
+    is_broken = False
+
+    def read(self, key):
+        return json.loads("{") if self.is_broken and key == "x" else super().read(key)
+
+
+class Decorated(AsyncClient):
+    def reconnect(self):
+        """It is not a typo of `connect`."""
+
+
+for _name in ("connect", "close", "read", "write"):
+    _method = getattr(AsyncClient, _name)
+    setattr(Decorated, _name, wraps(_method)(lambda *arguments, method=_method: method(*arguments)))
+
+
 def variant(**methods):
     """Return a client class of the register in which methods are replaced, or removed with None."""
     members = {name: vars(Client)[name] for name in ("__init__", "ask", "read", "write")} | methods
@@ -225,6 +255,7 @@ MISTAKES = {
     ),
     "db does not answer the final reads even without faults": with_client(connect=refuse),
     "no `is_leader` has succeeded even without faults": with_client(is_leader=refuse),
+    "instead of assigning it": with_client(connect=lambda self: setattr(self, "cas", print)),
     "must be a class, or a `functools.partial` of one": partial(check, client=lambda member: None),
     "must be an instance of a workload": partial(check, workload=sim.workloads.Register),
     "`judge` must return a `sim.checks.Judgement`": partial(check, workload=Pings(verdict=False)),
@@ -235,7 +266,19 @@ MISTAKES = {
     "call it once": twice,
     "outside `world.faults`": inside_a_block,
 }
+_LOCK = sim.workloads.Lock(LEASE_SECONDS)
 OUTCOMES = {
+    "has a bug after its timeout, in a loop": lambda world: check(
+        world, client=BrokenInALoop, faults=breaking(BrokenInALoop), seconds=4
+    ),
+    "has a short lease": partial(check, workload=sim.workloads.Lock(20), seconds=30),
+    "waits for the lock": partial(check, workload=_LOCK, client=Waits, clients=8, seconds=8, recovery_seconds=10),
+    "has many clients": partial(check, workload=_LOCK, clients=20),
+    "hides its coroutines": partial(check, client=Decorated),
+    "gets garbled replies": lambda world: check(world, client=Garbled, faults=breaking(Garbled), seconds=4),
+    "is down until the end": lambda world: check(
+        world, *WORKLOADS["list-append"], faults=outage(world, ends=True), seconds=0.5
+    ),
     "cannot reconnect": lambda world: check(world, client=CannotReconnect, faults=breaking(CannotReconnect), seconds=4),
     "never recovers": lambda world: check(world, faults=outage(world, ends=False)),
     "refuses all writes": lambda world: check(world, client=ReadsOnly, faults=breaking(ReadsOnly)),

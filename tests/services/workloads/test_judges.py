@@ -103,9 +103,19 @@ FAILING = [
     ("was not added", 2, Set(), op("add", 1, **REFUSED), op("read_all", None, [1])),
     ("never delivered (lost: 1)", 2, Queue(), enqueue(1), dequeue()),
     ("the client has no `ack`", 3, Queue(), enqueue(1), dequeue(**UNKNOWN), dequeue()),
+    ("its `ack` was refused", 3, Queue(), enqueue(1), dequeue(1), op("ack", 1, **REFUSED), dequeue()),
+    (
+        *("delivered again after its `ack`", 2, Queue(exactly_once=True), enqueue(1)),
+        *(dequeue(1), op("ack", 1), dequeue(1), op("ack", 1, **REFUSED)),
+    ),
+    (
+        *("y lacks 2", 2, ListAppend("read committed")),
+        op("transaction", [("append", "x", 1), ("append", "y", 2)], **UNKNOWN),
+        op("transaction", [*READ, ("read", "y", None)], [[1], None]),
+    ),
     ("was not enqueued", 1, Queue(), enqueue(1), dequeue(1), dequeue(7)),
     ("1 is consumed twice", 3, Queue(exactly_once=True), enqueue(1), dequeue(1), dequeue(1)),
-    ("1 is consumed twice", 3, Queue(exactly_once=True), enqueue(1), *[dequeue(1), op("ack", 1)] * 2),
+    ("1 is consumed twice", 3, Queue(exactly_once=True), enqueue(1), *[dequeue(1)] * 2, *[op("ack", 1)] * 2),
     ("2 is delivered before item 1", 4, Queue(in_order=True), enqueue(1), enqueue(2), dequeue(2), dequeue(1)),
     (
         *("3 is delivered before item 2", 4, Queue(in_order=True), enqueue(1), enqueue(2), enqueue(3)),

@@ -80,7 +80,7 @@ def test_a_search_raises_no_false_alarm(name):
 
 def test_the_newest_claim_names_the_leader():
     run = sim.simulate(scenario_of(cases.names_leaders))
-    assert [event["leader"] for event in events(run, "LeaderNamed")] == ["db-1", "db-2", "db-1"]
+    assert [event["leader"] for event in events(run, "LeaderNamed")] == ["db-1", "db-2", None, "db-1"]
     assert events(run, "FaultsBegan")[0]["has_leader"]
     assert {operation.member for operation in history_of(run)} == {"db-1", "db-2", "db-3"}
 
@@ -99,12 +99,30 @@ def test_a_mistake_is_refused(message):
         ("never recovers", "ServiceNotReadyError: 3 s after the faults, db does not answer the final reads"),
         ("has a bug under faults", "^KeyError"),
         ("has a bug after its timeout", "^AssertionError: too late"),
+        ("has a bug after its timeout, in a loop", "^AssertionError: too late"),
+        ("has a short lease", "^AssertionError: c. gets the lock while c. holds it"),
         ("gives up", "^AssertionError: Inconclusive: .* Raise max_steps"),
     ],
 )
 def test_other_failures(name, error):
     (failure,) = events(run_of(cases.runs_a_case, name), "ProgramFailed")
     assert re.search(error, failure["error"])
+
+
+@pytest.mark.parametrize("name", ["waits for the lock", "has many clients", "hides its coroutines"])
+def test_a_correct_client_passes(name):
+    run = run_of(cases.runs_a_case, name)
+    assert (events(run, "ProgramFailed"), len(events(run, "TestReturned"))) == ([], 1)
+
+
+def test_an_error_that_no_outage_explains_is_listed():
+    errors = events(run_of(cases.runs_a_case, "gets garbled replies"), "ProgramErrorTolerated")
+    assert "JSONDecodeError" in errors[0]["signature"]
+
+
+def test_an_outage_of_the_whole_workload_is_inconclusive():
+    (rejection,) = events(run_of(cases.runs_a_case, "is down until the end"), "TestRejected")
+    assert "no `transaction` has succeeded during the faults" in rejection["reason"]
 
 
 def test_a_client_that_has_not_connected_is_not_closed():
@@ -117,5 +135,8 @@ def test_a_history_without_a_successful_write_is_inconclusive():
     run = run_of(cases.runs_a_case, "refuses all writes")
     (rejection,) = events(run, "TestRejected")
     assert rejection["cause"] == "nothing to judge"
-    assert "has succeeded after the warm-up. The last error: Refused: read-only (at db)" in rejection["reason"]
+    assert (
+        "has succeeded during the faults and the recovery. The last error: Refused: read-only (at db)"
+        in rejection["reason"]
+    )
     assert any(operation.is_refused for operation in history_of(run))

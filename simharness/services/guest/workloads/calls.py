@@ -35,6 +35,8 @@ class Call(NamedTuple):
     """The type of the result, such as `list[int]`. A result of another type is an error. With None, the result is ignored."""
     is_optional: bool = False
     """Whether a client class may lack the method. The workload then asks with `hasattr`."""
+    undo: str | None = None
+    """The method to call if this one returns after its timeout, with a result other than None or False. It is not recorded."""
 
     def __str__(self) -> str:
         """Return the method's signature."""

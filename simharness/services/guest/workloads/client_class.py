@@ -47,8 +47,15 @@ class ClientClass:
             self._check(call)
         self.calls = {call.name: call for call in calls if self.has(call)}
         """The calls of the workload that the class has, by name."""
+        self._absent_calls = [call for call in calls if not self.has(call)]
         methods = [getattr(self._class, call.name) for call in expected if self.has(call)]
-        self.is_async = any(inspect.iscoroutinefunction(method) for method in methods)
+        self.is_async = any(_is_async(method) for method in methods)
+
+    def check_instance(self, instance: object) -> None:
+        """Raise `TypeError` if only the instance has an optional method of the workload, which would never be called."""
+        for call in self._absent_calls:
+            if call.name in getattr(instance, "__dict__", ()):
+                raise TypeError(f"define `{call}` in the class {self.name}, instead of assigning it")
 
     def has(self, call: Call) -> bool:
         """Return whether the class has a method for a call."""
@@ -57,19 +64,29 @@ class ClientClass:
     def _check(self, call: Call) -> None:
         if self.has(call):
             method = getattr(self._class, call.name)
-            is_unbound = inspect.isfunction(inspect.getattr_static(self._class, call.name))
-            arguments = ["self", *call.parameters] if is_unbound else call.parameters
-            is_generator = inspect.isgeneratorfunction(method) or inspect.isasyncgenfunction(method)
-            if is_generator or not _accepts(method, arguments):
+            # The signature of any other descriptor may or may not have `self`, so its first call has to tell.
+            is_plain = inspect.isfunction(inspect.getattr_static(self._class, call.name))
+            has_wrong_parameters = is_plain and not _accepts(method, ["self", *call.parameters])
+            if has_wrong_parameters or inspect.isgeneratorfunction(method) or inspect.isasyncgenfunction(method):
                 raise ArgumentError(WHERE, f"{self.name}.{call.name} must be a method `{call}`, without `yield`")
         elif not call.is_optional:
             hint = "".join(
                 f". Did you mean `{name}`?" for name in get_close_matches(call.name, self._unused_methods, 1)
             )
             raise ArgumentError(WHERE, f"{self.name} lacks the method `{call}`, which the workload calls{hint}")
-        elif typos := get_close_matches(call.name, self._unused_methods, 1, _TYPO_SIMILARITY):
+        elif typos := self._typos_of(call.name):
             rule = f"Rename it to `{call.name}`, or to `_{typos[0]}` if it is a helper"
             raise ArgumentError(WHERE, f"{self.name}.{typos[0]} looks like a typo, and would never be called. {rule}")
+
+    def _typos_of(self, name: str) -> list[str]:
+        """Return the closest misspelling of a name, if any. `reconnect` is a word of its own, not a typo of `connect`."""
+        candidates = [method for method in self._unused_methods if name not in method]
+        return get_close_matches(name, candidates, 1, _TYPO_SIMILARITY)
+
+
+def _is_async(method: Any) -> bool:
+    """Return whether a method is async, also if a decorator hides that."""
+    return inspect.iscoroutinefunction(inspect.unwrap(method, stop=inspect.iscoroutinefunction))
 
 
 def _accepts(function: Any, arguments: Sequence[str]) -> bool:

@@ -16,10 +16,12 @@ from typing import Any
 
 import msgspec
 
-from simharness.processes.guest.outage_errors import mistakes_in
+from simharness.processes.guest.failures import Failures
+from simharness.processes.guest.outage_errors import is_outage_error, mistakes_in
 from simharness.services.guest.rejections import rejection_of
 from simharness.services.guest.workloads.calls import Call, Refused
 from simharness.services.guest.workloads.client_class import CLOSE, CONNECT, ClientClass
+from simharness.simulator.process_formats.program_events import Excuse
 from simharness.support.safe_repr import shown
 
 
@@ -48,9 +50,11 @@ class _PlainThread:
 
     def submit(self, function: Callable[[], Any]) -> Future[Any]:
         future = Future[Any]()
-        future.set_running_or_notify_cancel()  # it cannot be interrupted, so `cancel` must have no effect
         self._jobs.put((function, future))
         return future
+
+    def interrupt(self) -> None:
+        """Do nothing, because a thread cannot be interrupted. Later functions wait until the current one returns."""
 
     def stop(self) -> None:
         self._jobs.put(None)
@@ -58,13 +62,17 @@ class _PlainThread:
     def _serve(self) -> None:
         for function, future in iter(self._jobs.get, None):
             try:
-                result = function()
-                if inspect.isawaitable(result):
-                    getattr(result, "close", lambda: None)()
-                    raise TypeError("a method of the client returns an awaitable. Write `async def`, and await it")  # noqa: TRY301
-                future.set_result(result)
+                future.set_result(_require_plain(function()))
             except BaseException as error:  # noqa: BLE001  # the caller decides what it means
                 future.set_exception(error)
+
+
+def _require_plain(result: Any) -> Any:
+    """Refuse a coroutine that nothing would await, since its operation would count without having been sent."""
+    if inspect.isawaitable(result):
+        getattr(result, "close", lambda: None)()
+        raise TypeError("a method of the client returns an awaitable. Write `async def`, and await it")
+    return result
 
 
 class _LoopThread:
@@ -73,14 +81,27 @@ class _LoopThread:
     def __init__(self, name: str) -> None:
         self._loop = asyncio.new_event_loop()
         self._is_stopped = asyncio.Event()
+        self._latest_task: Future[None] = Future()
         threading.Thread(target=self._serve, name=name, daemon=True).start()
 
     def submit(self, function: Callable[[], Any]) -> Future[Any]:
-        async def run() -> Any:
-            result = function()
-            return await result if inspect.isawaitable(result) else result
+        future = Future[Any]()  # unlike the task's own future, it still gets the outcome after `interrupt`
 
-        return asyncio.run_coroutine_threadsafe(run(), self._loop)
+        async def run() -> None:
+            try:
+                result = function()
+                future.set_result(await result if inspect.isawaitable(result) else result)
+            except GeneratorExit:  # the loop is gone
+                raise
+            except BaseException as error:  # noqa: BLE001  # the caller decides what it means
+                future.set_exception(error)
+
+        self._latest_task = asyncio.run_coroutine_threadsafe(run(), self._loop)
+        return future
+
+    def interrupt(self) -> None:
+        """Cancel the latest function."""
+        self._latest_task.cancel()
 
     def stop(self) -> None:
         self._loop.call_soon_threadsafe(self._is_stopped.set)
@@ -125,7 +146,8 @@ class Connection:
         """
         if self._thread is None:
             self._open()
-        result = self._run(partial(getattr(self._instance, call.name), *arguments))
+        undo = None if call.undo is None else getattr(self._instance, call.undo)
+        result = self._run(partial(getattr(self._instance, call.name), *arguments), undo)
         if call.returns is None:
             return None
         try:
@@ -159,29 +181,38 @@ class Connection:
             error.is_refused = True  # the operation itself was not even sent
             self.close()
             raise
+        self.client_class.check_instance(instance)
         self._instance = instance
 
-    def _run(self, function: Callable[[], Any]) -> Any:
+    def _run(self, function: Callable[[], Any], undo: Callable[[], Any] | None = None) -> Any:
         assert self._thread is not None
         future = self._thread.submit(function)
         wait([future], self._timeout_seconds)
         error: BaseException | None
         if not future.done():
-            future.cancel()
+            self._thread.interrupt()
             future.add_done_callback(self._check_late)
+            if undo is not None:
+                self._thread.submit(partial(_undo_late_result, future, undo)).add_done_callback(self._check_late)
             error = TimeoutError(f"no result in {self._timeout_seconds} s")
-        elif future.cancelled():
-            error = asyncio.CancelledError()
         elif (error := future.exception()) is None:
             return future.result()
         if ends_test(error):
             raise error
         is_refused = isinstance(error, Refused)
         if not is_refused:
+            if not is_outage_error(error):  # it may be a bug of the server or the client, so a Pass lists it
+                Failures.of_process.add_handled_error(error, Excuse.UNKNOWN_OUTCOME)
             self.close()
         raise NoResultError(error, is_refused=is_refused)
 
     def _check_late(self, future: Future[Any]) -> None:
-        error = None if future.cancelled() else future.exception()
+        error = future.exception()
         if error is not None and ends_test(error):
             self._on_late_error(error)
+
+
+def _undo_late_result(future: Future[Any], undo: Callable[[], Any]) -> Any:
+    """Call `undo` if an abandoned call has succeeded after all. An interrupted async call has not."""
+    result = future.result() if future.done() and future.exception() is None else None
+    return None if result is None or result is False else undo()

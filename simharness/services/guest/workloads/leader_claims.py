@@ -34,6 +34,9 @@ class LeaderClaims:
     def _add_answer(self, member: str, *, is_leader: bool) -> None:
         if not is_leader:
             self._claimants = [claimant for claimant in self._claimants if claimant != member]
+            if member == self._leader:
+                self._leader = None
+                record(LEADER_NAMED, leader=None)
             return
         if member not in self._claimants:
             self._claimants.append(member)

@@ -11,6 +11,7 @@ from simharness.simulator.checks.histories.anomalies import Level, require_level
 from simharness.simulator.checks.histories.isolation import is_isolated
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import TRANSACTION, Operation
+from simharness.simulator.checks.histories.transactions import Transactions
 from simharness.support.errors import ArgumentError
 
 _MAX_STEPS: Final = 4
@@ -55,17 +56,16 @@ class ListAppend(Workload):
     def finish(self, client: RecordingClient) -> bool:
         """Read all keys, and return whether they have every committed append."""
         _run(client, [("read", key, None) for key in self._keys])
-        transactions = successful(client.history, TRANSACTION)
-        return not any(_missing_appends(transactions, _last_by_client(transactions)[client.name]))
+        history = client.history
+        return not any(_missing_appends(history, _last_by_client(history)[client.name]))
 
     def judge(self, history: Sequence[Operation]) -> Judgement:
         """Check the isolation level. Most levels allow stale reads, so also compare the final reads with the appends."""
         judgement = is_isolated(history, self._level)
         if judgement.outcome == "Fail":
             return judgement
-        transactions = successful(history, TRANSACTION)
-        for final_read in _last_by_client(transactions).values():
-            for writer, key, value in _missing_appends(transactions, final_read):
+        for final_read in _last_by_client(history).values():
+            for writer, key, value in _missing_appends(history, final_read):
                 note = f"a committed append is lost: {key} lacks {value} at {final_read.member}"
                 return violation(note, writer, final_read)
         return judgement
@@ -81,14 +81,15 @@ def _run(client: RecordingClient, steps: Sequence[tuple[str, object, int | None]
         raise TypeError(f"`transaction` must return one entry for each of its {len(steps)} steps, not {results}")
 
 
-def _last_by_client(transactions: Sequence[Operation]) -> dict[Any, Operation]:
-    return {transaction.client: transaction for transaction in transactions}
+def _last_by_client(history: Sequence[Operation]) -> dict[Any, Operation]:
+    return {transaction.client: transaction for transaction in successful(history, TRANSACTION)}
 
 
-def _missing_appends(transactions: Sequence[Operation], final_read: Operation) -> Iterator[tuple[Operation, Any, int]]:
+def _missing_appends(history: Sequence[Operation], final_read: Operation) -> Iterator[tuple[Operation, Any, int]]:
     """Yield the writer, the key and the value of each committed append that a final read lacks."""
     lists = {key: elements or () for (_, key, _), elements in zip(final_read.argument, final_read.result, strict=True)}
-    for writer in transactions:
+    for transaction in Transactions(history).committed:  # it includes an unknown one if a read shows a part of it
+        writer = transaction.operation
         for call, key, value in writer.argument:
             if call == "append" and value not in lists[key]:
                 yield writer, key, value

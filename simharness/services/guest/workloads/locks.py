@@ -6,6 +6,7 @@ the grant until its `release` begins, or until its lease may have expired.
 
 import math
 import random
+import time
 from collections.abc import Sequence
 from itertools import permutations
 from typing import Final, NamedTuple
@@ -13,14 +14,16 @@ from typing import Final, NamedTuple
 from simharness.processes.guest.unmocked import sleep
 from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.recording_client import RecordingClient
-from simharness.services.guest.workloads.workload import Workload, violation
+from simharness.services.guest.workloads.workload import Workload, successful, violation
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import Operation
 from simharness.support.errors import ArgumentError
 from simharness.support.units import NS_PER_S
 
-_HOLD_SECONDS: Final = (0.01, 0.1, 1)
-"""Short holds give many grants, and long ones last through a fault."""
+_HOLD_SECONDS: Final = (0.01, 0.1, 1, 10)
+"""Short holds give many grants. Long ones last through a failover, and show a lease that ends early."""
+_HOLD_WEIGHTS: Final = (4, 3, 2, 1)
+_USED_SHARE_OF_LEASE: Final = 0.9
 
 
 class _Hold(NamedTuple):
@@ -40,8 +43,8 @@ class Lock(Workload):
       if the lock is taken. It may also wait for the lock.
     - `release()` gives up the lock that this client has just acquired.
 
-    A failed `release` is not retried, and an `acquire` without a result is never released. So the lock must free itself,
-    through a lease or when `close()` ends the session.
+    A client holds the lock for up to ten seconds. A failed `release` is not retried, and an `acquire` whose reply is lost is
+    never released. So the lock must free itself, through a lease or when `close()` ends the session.
 
     Source: Kleppmann, "How to do distributed locking", 2016.
 
@@ -55,26 +58,30 @@ class Lock(Workload):
         >>> workload = sim.workloads.Lock(lease_seconds=10)
     """
 
-    calls = (Call("acquire", returns=int | bool | None), Call("release"))
+    calls = (Call("acquire", returns=int | bool | None, undo="release"), Call("release"))
+    lag_symptom = "does not grant the lock"
 
     def __init__(self, lease_seconds: float | None = None) -> None:
         is_duration = isinstance(lease_seconds, int | float) and 0 < lease_seconds < math.inf
         if lease_seconds is not None and not is_duration:
             raise ArgumentError("sim.workloads.Lock(lease_seconds)", "must be a positive number, or None")
         self._lease_ns = None if lease_seconds is None else round(lease_seconds * NS_PER_S)
+        self._max_hold_seconds = (lease_seconds or math.inf) * _USED_SHARE_OF_LEASE
 
     def step(self, client: RecordingClient) -> None:
         """Try to acquire the lock, and hold it for a while."""
         if _is_granted(client.acquire()):
-            sleep(random.choice(_HOLD_SECONDS))
+            (seconds,) = random.choices(_HOLD_SECONDS, _HOLD_WEIGHTS)
+            sleep(min(seconds, self._max_hold_seconds))
             client.release()
 
     def finish(self, client: RecordingClient) -> bool:
-        """Return whether the client can get the lock."""
-        is_granted = _is_granted(client.acquire())
-        if is_granted:
+        """Try to acquire the lock, and return whether any client has got it meanwhile. An unfair lock may starve this one."""
+        began_ns = time.monotonic_ns()
+        if _is_granted(client.acquire()):
             client.release()
-        return is_granted
+        grants = [acquire for acquire in successful(client.history, "acquire") if _is_granted(acquire.result)]
+        return any(grant.end is not None and grant.end >= began_ns for grant in grants)
 
     def judge(self, history: Sequence[Operation]) -> Judgement:
         """Compare each pair of grants."""

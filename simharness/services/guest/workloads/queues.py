@@ -24,8 +24,8 @@ class Queue(Workload):
 
     - `enqueue(value)` adds an integer.
     - `dequeue()` returns the next integer, or None if none is available soon.
-    - `ack(value)` is optional. It confirms the item that this client has just dequeued. Without it, the item of a
-      `dequeue` whose reply is lost counts as lost, as it would be for a real consumer.
+    - `ack(value)` is optional. It confirms the item that this client has just dequeued. An item that is not confirmed
+      must be delivered again. Without `ack`, the item of a `dequeue` whose reply is lost counts as lost, as for a real consumer.
 
     Source: Jepsen's `total-queue` checker.
 
@@ -55,13 +55,11 @@ class Queue(Workload):
             _consume(client)
 
     def finish(self, client: RecordingClient) -> bool:
-        """Drain the queue, and return whether each acknowledged item was delivered."""
+        """Drain the queue, and return whether each acknowledged item was consumed."""
         for _ in range(len(possible_arguments(client.history, "enqueue")) + 1):  # a broken queue may never be empty
             if _consume(client) is None:
                 break
-        history = client.history
-        delivered = {delivery.result for delivery in _deliveries(history)}
-        return all(enqueue.argument in delivered for enqueue in successful(history, "enqueue"))
+        return not _unconsumed(client.history)
 
     def judge(self, history: Sequence[Operation]) -> Judgement:
         """Compare the deliveries with the enqueued items."""
@@ -77,6 +75,10 @@ class Queue(Workload):
                     return violation(note, *with_argument(history, "enqueue", delivery.result), delivery)
             first_lost = next(value for value in acknowledged if value not in delivered)
             return _loss(history, first_lost, judgement.note)
+        for value in _unconsumed(history):
+            note = f"item {value} is not delivered again, although its `ack` was refused"
+            proof = [*with_argument(history, "enqueue", value), *with_argument(history, "ack", value)]
+            return violation(note, *proof, successful(history, "dequeue")[-1])
         if self._exactly_once and (duplicate := _duplicate(history)) is not None:
             return duplicate
         if self._in_order and (reordering := _reordering(history)) is not None:
@@ -95,6 +97,17 @@ def _deliveries(history: Sequence[Operation]) -> list[Operation]:
     return [dequeue for dequeue in successful(history, "dequeue") if dequeue.result is not None]
 
 
+def _has_acks(history: Sequence[Operation]) -> bool:
+    return any(operation.call == "ack" for operation in history)
+
+
+def _unconsumed(history: Sequence[Operation]) -> list[int]:
+    """Return the acknowledged items that the queue must still deliver."""
+    delivered = [delivery.result for delivery in _deliveries(history)]
+    consumed = possible_arguments(history, "ack") if _has_acks(history) else delivered
+    return [enqueue.argument for enqueue in successful(history, "enqueue") if enqueue.argument not in consumed]
+
+
 def _unanswered_dequeues(history: Sequence[Operation]) -> list[Operation]:
     return [operation for operation in history if operation.call == "dequeue" and operation.end is None]
 
@@ -103,7 +116,7 @@ def _loss(history: Sequence[Operation], value: int, totals: str) -> Judgement:
     note = f"an acknowledged item is never delivered ({totals})"
     proof = [*with_argument(history, "enqueue", value), successful(history, "dequeue")[-1]]
     unanswered = _unanswered_dequeues(history)
-    if unanswered and not possible_arguments(history, "ack"):
+    if unanswered and not _has_acks(history):
         note += ". A `dequeue` without a reply may have removed it, since the client has no `ack`"
         proof.append(next((dequeue for dequeue in unanswered if dequeue.start > proof[0].start), unanswered[-1]))
     return violation(note, *proof)
@@ -111,7 +124,11 @@ def _loss(history: Sequence[Operation], value: int, totals: str) -> Judgement:
 
 def _duplicate(history: Sequence[Operation]) -> Judgement | None:
     """Return a violation if an item is consumed twice. A queue must deliver an item again if its `ack` may be lost."""
-    if possible_arguments(history, "ack"):
+    for ack in successful(history, "ack"):
+        for delivery in _deliveries(history):
+            if delivery.result == ack.argument and delivery.start > ack.end:
+                return violation(f"item {ack.argument} is delivered again after its `ack`", ack, delivery)
+    if _has_acks(history):
         consumptions = [(ack.argument, ack) for ack in successful(history, "ack")]
     else:
         consumptions = [(delivery.result, delivery) for delivery in _deliveries(history)]

@@ -4,6 +4,7 @@ import itertools
 import threading
 import time
 from collections.abc import Callable, Iterable
+from copy import deepcopy
 from functools import partial
 from typing import Any
 
@@ -49,7 +50,7 @@ class Recorder:
     def succeed(self, number: int, call: Call, result: object) -> None:
         """Record the result of an operation. The event has none if the workload ignores it."""
         operation = self.operations[number]
-        self.operations[number] = replace(operation, result=result, end=time.monotonic_ns())
+        self.operations[number] = replace(operation, result=deepcopy(result), end=time.monotonic_ns())
         fields = {} if call.returns is None else {"result": result}
         record(EVENT, type="ok", id=number, client=operation.client, **fields)
 

@@ -89,6 +89,7 @@ class WorkloadRun:
         self._warm_up()
         warm_up_count = len(self._recorder.operations)
         self._work_during(faults)
+        during_faults = self._recorder.operations[warm_up_count:]
         lagging_members = self._read_finally()
         closing = [connection.close() for connection in self._connections]
         wait(filter(None, closing), self._settings.timeout_seconds)
@@ -96,9 +97,10 @@ class WorkloadRun:
 
         judgement = self._judge()
         if lagging_members:
-            self._fail_to_recover(lagging_members[0], "is not up to date")
-        if missing := self._missing_calls(self._recorder.operations[warm_up_count:]):
-            reason = self._why_no_success(missing[0], "after the warm-up")
+            self._fail_to_recover(lagging_members[0], self._workload.lag_symptom)
+        tried_calls = [operation.call for operation in during_faults] or list(self._client_class.calls)
+        if missing := [call for call in self._missing_calls(during_faults) if call in tried_calls]:
+            reason = self._why_no_success(missing[0], "during the faults and the recovery")
             raise NothingToJudge(f"{reason}. Raise `seconds`, or allow shorter faults")
         if judgement is not None and not judgement:  # a vacuous judgement rejects the example instead
             raise AssertionError(str(judgement))
@@ -148,6 +150,8 @@ class WorkloadRun:
             for client in self._clients:
                 with suppress(NoResultError):
                     self._workload.step(client)
+                if not self._missing_calls(self._recorder.operations):
+                    break
             for client in list(waiting):
                 try:
                     self._finish(client)
@@ -219,7 +223,8 @@ class WorkloadRun:
 
     def _take_steps(self, client: RecordingClient) -> None:
         for _ in range(random.randint(1, _MAX_STEPS_PER_ROUND)):
-            self._workload.step(client)
+            if not self._is_stopped.is_set():
+                self._workload.step(client)
 
     # --- the final reads and the judgement -------------------------------------------------------------------------
 

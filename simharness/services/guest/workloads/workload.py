@@ -36,6 +36,8 @@ class Workload(ABC):
 
     calls: Sequence[Call] = ()
     """The methods of the client class."""
+    lag_symptom: str = "is not up to date"
+    """Describes a member for which `finish` still returns False at the deadline."""
 
     @abstractmethod
     def step(self, client: RecordingClient) -> None:
