@@ -161,8 +161,12 @@ class Client:
 
 
 class AsyncClient:
+    first_loop = None
+
     def __init__(self, member):
         self.loop = asyncio.get_running_loop()
+        AsyncClient.first_loop = AsyncClient.first_loop or self.loop
+        assert self.loop is self.first_loop, "gRPC needs one loop that stays open"
         self.member = member
 
     async def connect(self):

@@ -178,9 +178,14 @@ class BrokenAfterTimeout(Client):
         super().write(key, value)
 
 
-class BrokenInALoop(BrokenAfterTimeout):
-    async def connect(self):
-        pass
+class BrokenInALoop(AsyncClient):
+    is_broken = False
+
+    async def write(self, key, value):
+        if self.is_broken:
+            time.sleep(1.5)
+            assert value < 0, "too late"
+        await super().write(key, value)
 
 
 class Waits(Client):
@@ -256,6 +261,7 @@ MISTAKES = {
     "db does not answer the final reads even without faults": with_client(connect=refuse),
     "no `is_leader` has succeeded even without faults": with_client(is_leader=refuse),
     "instead of assigning it": with_client(connect=lambda self: setattr(self, "cas", print)),
+    "Store has async methods, so write `async def read`": with_client(connect=AsyncClient.connect),
     "must be a class, or a `functools.partial` of one": partial(check, client=lambda member: None),
     "must be an instance of a workload": partial(check, workload=sim.workloads.Register),
     "`judge` must return a `sim.checks.Judgement`": partial(check, workload=Pings(verdict=False)),

@@ -102,7 +102,7 @@ FAILING = [
     ("is lost at db (lost: 1)", 2, Set(), op("add", 1), op("read_all", None, [1]), op("read_all", None, [], "b")),
     ("was not added", 2, Set(), op("add", 1, **REFUSED), op("read_all", None, [1])),
     ("never delivered (lost: 1)", 2, Queue(), enqueue(1), dequeue()),
-    ("the client has no `ack`", 3, Queue(), enqueue(1), dequeue(**UNKNOWN), dequeue()),
+    ("The client has no `ack`", 3, Queue(), enqueue(1), dequeue(**UNKNOWN), dequeue()),
     ("its `ack` was refused", 3, Queue(), enqueue(1), dequeue(1), op("ack", 1, **REFUSED), dequeue()),
     (
         *("delivered again after its `ack`", 2, Queue(exactly_once=True), enqueue(1)),

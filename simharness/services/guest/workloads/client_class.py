@@ -50,6 +50,10 @@ class ClientClass:
         self._absent_calls = [call for call in calls if not self.has(call)]
         methods = [getattr(self._class, call.name) for call in expected if self.has(call)]
         self.is_async = any(_is_async(method) for method in methods)
+        plain_calls = [name for name in self.calls if not _is_async(getattr(self._class, name))]
+        if self.is_async and plain_calls:
+            rule = f"{self.name} has async methods, so write `async def {plain_calls[0]}`. It would block the other clients"
+            raise ArgumentError(WHERE, rule)
 
     def check_instance(self, instance: object) -> None:
         """Raise `TypeError` if only the instance has an optional method of the workload, which would never be called."""

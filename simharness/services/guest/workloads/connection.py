@@ -1,7 +1,7 @@
 """Call an instance of the user's client class, with a timeout.
 
-Each instance lives in its own thread, with an event loop if its class is async. A call that never
-returns therefore blocks only that thread. The instance is then abandoned, and the next call
+A plain instance lives in its own thread, and an async one in tasks of a shared event loop. A call that
+never returns therefore blocks no other client. The instance is then abandoned, and the next call
 creates a new one, as after any error with an unknown outcome.
 """
 
@@ -10,7 +10,7 @@ import inspect
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait
-from functools import partial
+from functools import cache, partial
 from queue import SimpleQueue
 from typing import Any
 
@@ -42,7 +42,7 @@ def ends_test(error: BaseException) -> bool:
 
 
 class _PlainThread:
-    """Runs functions one after another. An executor would keep the process from ending while one blocks."""
+    """Runs functions one after another. A `ThreadPoolExecutor` would keep the process from ending while one blocks."""
 
     def __init__(self, name: str) -> None:
         self._jobs = SimpleQueue[tuple[Callable[[], Any], Future[Any]] | None]()
@@ -75,14 +75,19 @@ def _require_plain(result: Any) -> Any:
     return result
 
 
-class _LoopThread:
-    """Runs functions in an event loop, which also runs the client's own tasks between calls."""
+@cache
+def _shared_loop() -> asyncio.AbstractEventLoop:
+    """Return the event loop of all async clients. It never ends, because libraries such as gRPC keep using their first loop."""
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, name="async clients", daemon=True).start()
+    return loop
 
-    def __init__(self, name: str) -> None:
-        self._loop = asyncio.new_event_loop()
-        self._is_stopped = asyncio.Event()
+
+class _Tasks:
+    """Runs functions in the shared event loop, which also runs the client's own tasks between calls."""
+
+    def __init__(self) -> None:
         self._latest_task: Future[None] = Future()
-        threading.Thread(target=self._serve, name=name, daemon=True).start()
 
     def submit(self, function: Callable[[], Any]) -> Future[Any]:
         future = Future[Any]()  # unlike the task's own future, it still gets the outcome after `interrupt`
@@ -96,7 +101,7 @@ class _LoopThread:
             except BaseException as error:  # noqa: BLE001  # the caller decides what it means
                 future.set_exception(error)
 
-        self._latest_task = asyncio.run_coroutine_threadsafe(run(), self._loop)
+        self._latest_task = asyncio.run_coroutine_threadsafe(run(), _shared_loop())
         return future
 
     def interrupt(self) -> None:
@@ -104,11 +109,7 @@ class _LoopThread:
         self._latest_task.cancel()
 
     def stop(self) -> None:
-        self._loop.call_soon_threadsafe(self._is_stopped.set)
-
-    def _serve(self) -> None:
-        with asyncio.Runner(loop_factory=lambda: self._loop) as runner:  # it cancels the remaining tasks
-            runner.run(self._is_stopped.wait())
+        """Do nothing, because the loop is shared."""
 
 
 class Connection:
@@ -132,10 +133,10 @@ class Connection:
         self.member = member
         self._timeout_seconds = timeout_seconds
         self._on_late_error = on_late_error
-        self._thread: _PlainThread | _LoopThread | None = None
+        self._executor: _PlainThread | _Tasks | None = None
         """None until the first call, and after `close`."""
         self._instance: Any = None
-        """The thread's instance. It is None until `__init__` and `connect` have succeeded."""
+        """None until `__init__` and `connect` have succeeded."""
 
     def call(self, call: Call, *arguments: object) -> Any:
         """Call a method of the client, and return its result as `call.returns` describes it.
@@ -144,7 +145,7 @@ class Connection:
             NoResultError: If the client refuses, fails or does not return in time.
             TypeError: If the result has another type.
         """
-        if self._thread is None:
+        if self._executor is None:
             self._open()
         undo = None if call.undo is None else getattr(self._instance, call.undo)
         result = self._run(partial(getattr(self._instance, call.name), *arguments), undo)
@@ -159,20 +160,19 @@ class Connection:
 
     def close(self) -> Future[Any] | None:
         """Abandon the instance, if there is one. The returned future ends when the instance has closed."""
-        thread = self._thread
-        if thread is None:
+        executor = self._executor
+        if executor is None:
             return None
         can_close = self._instance is not None and self.client_class.has(CLOSE)
-        closed = thread.submit(self._instance.close if can_close else lambda: None)
-        self._thread = None
+        closed = executor.submit(self._instance.close if can_close else lambda: None)
+        self._executor = None
         self._instance = None
         closed.add_done_callback(self._check_late)
-        closed.add_done_callback(lambda _: thread.stop())
+        closed.add_done_callback(lambda _: executor.stop())
         return closed
 
     def _open(self) -> None:
-        thread_class = _LoopThread if self.client_class.is_async else _PlainThread
-        self._thread = thread_class(f"client of {self.member}")
+        self._executor = _Tasks() if self.client_class.is_async else _PlainThread(f"client of {self.member}")
         try:
             instance = self._run(partial(self.client_class.create, self.member))
             if self.client_class.has(CONNECT):
@@ -185,15 +185,15 @@ class Connection:
         self._instance = instance
 
     def _run(self, function: Callable[[], Any], undo: Callable[[], Any] | None = None) -> Any:
-        assert self._thread is not None
-        future = self._thread.submit(function)
+        assert self._executor is not None
+        future = self._executor.submit(function)
         wait([future], self._timeout_seconds)
         error: BaseException | None
         if not future.done():
-            self._thread.interrupt()
+            self._executor.interrupt()
             future.add_done_callback(self._check_late)
             if undo is not None:
-                self._thread.submit(partial(_undo_late_result, future, undo)).add_done_callback(self._check_late)
+                self._executor.submit(partial(_undo_late_result, future, undo)).add_done_callback(self._check_late)
             error = TimeoutError(f"no result in {self._timeout_seconds} s")
         elif (error := future.exception()) is None:
             return future.result()

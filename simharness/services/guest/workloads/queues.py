@@ -116,8 +116,10 @@ def _loss(history: Sequence[Operation], value: int, totals: str) -> Judgement:
     note = f"an acknowledged item is never delivered ({totals})"
     proof = [*with_argument(history, "enqueue", value), successful(history, "dequeue")[-1]]
     unanswered = _unanswered_dequeues(history)
-    if unanswered and not _has_acks(history):
-        note += ". A `dequeue` without a reply may have removed it, since the client has no `ack`"
+    if unanswered:
+        note += f". A `dequeue` without a reply may have taken it, and the run has {len(unanswered)} of those"
+        if not _has_acks(history):
+            note += ". The client has no `ack`, so the queue cannot know"
         proof.append(next((dequeue for dequeue in unanswered if dequeue.start > proof[0].start), unanswered[-1]))
     return violation(note, *proof)
 

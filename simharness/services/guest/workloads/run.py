@@ -23,7 +23,7 @@ from typing import Any, Final, NoReturn
 
 from simharness.processes.guest.error_marks import ErrorMark, add_mark
 from simharness.processes.guest.unmocked import sleep
-from simharness.processes.shared.frames import failing_line, lines_of
+from simharness.processes.shared.frames import CodeOrigin, failing_line, lines_of
 from simharness.services.guest.attempts import growing_pauses
 from simharness.services.guest.fault_block import FaultBlock
 from simharness.services.guest.peer_channel import record
@@ -35,7 +35,7 @@ from simharness.services.guest.workloads.connection import Connection, NoResultE
 from simharness.services.guest.workloads.leader_claims import LeaderClaims
 from simharness.services.guest.workloads.recording_client import Recorder, RecordingClient
 from simharness.services.guest.workloads.settings import WorkloadSettings
-from simharness.services.guest.workloads.workload import Workload
+from simharness.services.guest.workloads.workload import Workload, violation
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import Operation
 from simharness.simulator.process_formats.service_test import WORKLOAD_FAILED
@@ -138,7 +138,10 @@ class WorkloadRun:
             if isinstance(error, AssertionError) or rejection_of(error):
                 raise
             summary = "".join(traceback.format_exception_only(error)).strip()
-            raise ArgumentError(WHERE, f"{failing_line(lines_of(error))}: {summary}") from None
+            line = failing_line(lines_of(error))
+            raise ArgumentError(
+                WHERE, summary if line.origin is CodeOrigin.SIMULATOR else f"{line}: {summary}"
+            ) from None
         if problem:
             raise ArgumentError(WHERE, f"{problem}. Correct {self._client_class.name}, or raise `recovery_seconds`")
 
@@ -257,7 +260,9 @@ class WorkloadRun:
     def _fail_to_recover(self, member: str, symptom: str) -> NoReturn:
         note = f"{self._settings.recovery_seconds} s after the faults, {member} {symptom}"
         at_member = [operation for operation in self._recorder.operations if operation.member == member]
-        self._fail(Judgement("Fail", note, tuple(at_member[-1:])), ServiceNotReadyError)
+        # An operation without an outcome is the usual cause, such as a lost `release`.
+        unanswered = [operation for operation in self._recorder.operations if operation.end is None]
+        self._fail(violation(note, *unanswered[-1:], *at_member[-1:]), ServiceNotReadyError)
 
     def _judge(self) -> Judgement | None:
         """Return the workload's judgement, unless it is a `Fail`."""

@@ -124,7 +124,7 @@ def test_none_is_an_empty_list() -> None:
 def test_nothing_to_judge_is_vacuous(lines: list[str]) -> None:
     judgement = is_isolated(parse(*lines), SERIALIZABLE)
     assert judgement.is_vacuous
-    assert judgement.note.lower().endswith("read each key at the end")
+    assert judgement.next_step.lower().endswith("read each key at the end")
 
 
 def test_snapshot_isolation_does_not_pass_if_no_order_of_unobserved_appends_fits() -> None:
