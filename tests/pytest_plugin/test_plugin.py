@@ -300,7 +300,7 @@ def test_vacuous_properties_fail(tmp_path, workers):
     done = run_pytest(place, "-q", "-n", workers, "--sim-fail-unreached")
     assert "4 failed" in done.stdout
     assert "unsure: every verdict of message_size_bounded(message_kind=Ping) is Inconclusive: " in done.stdout
-    assert "silent: no loss_burst had an effect, no host recorded Elected\n" in done.stdout
+    assert "silent: no loss_burst had an effect, no host recorded Elected. Run more examples" in done.stdout
 
 
 @pytest.mark.slow
