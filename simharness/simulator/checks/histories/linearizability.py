@@ -183,10 +183,15 @@ class _Minimiser:
     def _minimise_first_violation(self) -> int:
         # The history is already contradictory when the operation `stuck_at` ends. Try windows of
         # 1, 2, 4, ... operations that end there. The reached states stand in for what came before.
-        end = self._search.stuck_at + 1
+        # A window takes those that started last. One long operation would reach back over many
+        # others, which would all be optional and make the search explode.
+        stuck_at = self._search.stuck_at
+        end = stuck_at + 1
+        operations = self._search.operations
+        latest_first = sorted(range(stuck_at), key=lambda number: operations[number].start, reverse=True)
         size = 1
         while size <= end:
-            window = _range_mask(end - size, end)
+            window = sum(1 << number for number in (stuck_at, *latest_first[: size - 1]))
             if self._still_fails(window, from_any_state=True):
                 return self._remove_chunks(window, from_any_state=True)
             size *= 2

@@ -112,3 +112,14 @@ def test_the_check_of_a_run_takes_the_limit_of_steps():
 def test_a_mistake_is_named(history, model, message):
     with pytest.raises((TypeError, ValueError), match=message):
         sim.checks.is_linearizable(history, model)
+
+
+def test_a_slow_read_does_not_lengthen_the_proof() -> None:
+    """A paused leader answers one old read, and then a stale one. Thirty writes have happened meanwhile."""
+    history = [sim.checks.Operation(client="a", call="write", argument=0, start=0, end=1)]
+    history.append(sim.checks.Operation(client="b", call="read", result=0, start=2, end=100))
+    history += [
+        sim.checks.Operation(client="a", call="write", argument=n, start=3 * n, end=3 * n + 1) for n in range(1, 31)
+    ]
+    history.append(sim.checks.Operation(client="b", call="read", result=0, start=101, end=102))
+    assert list(sim.checks.is_linearizable(history).operations) == history[-2:]
