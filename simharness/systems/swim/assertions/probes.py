@@ -84,6 +84,7 @@ class _WhileProbesOk(SafetyAssertion, frozen=True, kw_only=True):
 
 class NoFlapWhileProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_flap_while_probes_ok"):
     """No observer moves `peer` from Suspect to Alive and back to Suspect while probes succeed both ways.
+    This assumes members that distrust rumours: in a textbook SWIM, an adopted rumour is a legitimate cause.
 
     Only the probes between the two suspicions count. Inconclusive if no probe to or from `peer` completes in the window.
     In a protocol without a Suspect state, Dead takes its place.
@@ -91,7 +92,7 @@ class NoFlapWhileProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_fla
     Example:
         >>> from simharness.systems.swim.assertions import NoFlapWhileProbesOk
         >>> assertions = (NoFlapWhileProbesOk.each_peer(suspicion_timeout_ms=5_000),)
-    """
+    """  # noqa: D205  # a report quotes only the first paragraph
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run.
@@ -103,6 +104,7 @@ class NoFlapWhileProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_fla
 
 class NoDeadWhenProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_dead_when_probes_ok"):
     """No observer declares `peer` Dead while probes succeed both ways.
+    This assumes members that distrust rumours: in a textbook SWIM, an adopted rumour is a legitimate cause.
 
     Only the probes within one suspicion timeout before the declaration count. Inconclusive if no
     probe to or from `peer` completes in the window.
@@ -110,7 +112,7 @@ class NoDeadWhenProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_dead
     Example:
         >>> from simharness.systems.swim.assertions import NoDeadWhenProbesOk
         >>> assertions = (NoDeadWhenProbesOk.each_peer(suspicion_timeout_ms=5_000),)
-    """
+    """  # noqa: D205  # a report quotes only the first paragraph
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run.
