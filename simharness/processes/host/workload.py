@@ -28,6 +28,8 @@ _CALLS_PER_MODULE: Final = 100
 """The calls that do not count when a module is loaded. The average module of PyTorch takes about 30."""
 _MAX_FREE_LOADS: Final = 32
 """How often a module may be loaded for free. That suits a pool of workers, and still stops a restart loop."""
+_MAX_CALLS_PER_PACKET: Final = 100
+"""A busy peer that makes more calls than this for each packet is not busy because of the packets."""
 
 
 class Workload:
@@ -43,6 +45,12 @@ class Workload:
         """All calls so far, including those of imports."""
         self.busy_since_ns = 0
         """When the bucket was last empty."""
+        self.sent: Counter[str] = Counter()
+        """The packets that the peer has sent since `busy_since_ns`, by receiver."""
+        self.received: Counter[str] = Counter()
+        """The packets that it has received in that time, by sender."""
+        self._busy_calls = 0
+        """The calls in that time, without those of imports."""
 
     def add_turn(self, calls: int, now_ns: int, opened_paths: Iterable[bytes] = ()) -> bool:
         """Count a turn, given its calls and the real files that it opened. Return whether a progress message is due."""
@@ -53,10 +61,34 @@ class Workload:
         if self._level <= 0:
             self._level = 0
             self.busy_since_ns = now_ns
+            self.sent.clear()
+            self.received.clear()
+            self._busy_calls = 0
+        self._busy_calls += calls - import_calls
         self._level += (calls - import_calls) * _DRAIN_S * NS_PER_S
         self._last_turn_ns = now_ns
         self.calls = previous_total + calls
         return self.calls // _CALLS_PER_NOTE > previous_total // _CALLS_PER_NOTE
+
+    def add_packets(self, received: Iterable[tuple[str, bytes]], sent: Iterable[tuple[str, bytes]]) -> None:
+        """Count the packets of the latest turn, each given with the peer at its other end."""
+        for sender, _ in received:
+            self.received[sender] += 1
+        for receiver, _ in sent:
+            self.sent[receiver] += 1
+
+    @property
+    def is_flood(self) -> bool:
+        """Whether packets explain the calls since `busy_since_ns`."""
+        return (self.sent.total() + self.received.total()) * _MAX_CALLS_PER_PACKET >= self._busy_calls
+
+    def describe_packets(self) -> str:
+        """Say how many packets the peer has sent and received since `busy_since_ns`, and name the busiest peers."""
+        parts = []
+        for verb, preposition, counts in (("sent", "to", self.sent), ("received", "from", self.received)):
+            busiest = "".join(f" ({count:,} {preposition} {peer})" for peer, count in counts.most_common(1))
+            parts.append(f"{verb} {counts.total():,} packets{busiest}")
+        return " and ".join(parts)
 
     def _count_free_loads(self, opened_paths: Iterable[bytes]) -> int:
         """Note the modules among these files, and return how many of their loads are free."""

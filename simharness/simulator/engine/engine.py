@@ -97,6 +97,8 @@ from simharness.support.process_state import rare_collections, side_effects_limi
 SAME_INSTANT_LIMIT: Final = 1_000_000
 """Dispatches at one instant before a run counts as a zero-delay loop."""
 
+_FLOOD_ADVICE: Final = "In a flood, look for a message that is always answered or forwarded"
+
 _QUEUE_CHECK_INTERVAL: Final = 4096
 """The number of dispatches between two checks of the queue's length."""
 
@@ -552,7 +554,7 @@ class Engine(HostRuntime):
         if not waiting:
             return hint
         (tag, host_id), count = max(waiting.items(), key=lambda item: (item[1], item[0]))
-        return f", {count} {tag} messages to {host_id} are on their way{hint}"
+        return f", {count} {tag} messages to {host_id} are on their way. {_FLOOD_ADVICE}{hint}"
 
     # --- mutations and snapshots (§4.5) ----------------------------------------------------------------------------
 
