@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from simharness.simulator.plugins.plugin import Plugin as Plugin
     from simharness.simulator.plugins.plugin import Subcommand as Subcommand
     from simharness.simulator.scenario.assertions import Assertion as Assertion
+    from simharness.simulator.scenario.assertions import MissedUpdate as MissedUpdate
     from simharness.simulator.scenario.assertions import Outcome as Outcome
     from simharness.simulator.scenario.assertions import SafetyAssertion as SafetyAssertion
     from simharness.simulator.scenario.links import Occupancy as Occupancy

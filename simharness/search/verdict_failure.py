@@ -198,6 +198,8 @@ def _evidence_lines(verdict: Verdict, records: Sequence[Record]) -> list[str]:
         reference = evidence.event_or_snapshot_ref
         if evidence.event_number is not None:
             lines.append(f"{reference}  {_quoted(events[evidence.event_number])}")
+        elif verdict.missed_update is not None and evidence == verdict.failing:
+            lines.append(f"no event has corrected this by {milliseconds(evidence.virtual_time_ns)}")
         else:  # a snapshot is a whole file
             lines.append(f"{reference} at {milliseconds(evidence.virtual_time_ns)}")
     return lines

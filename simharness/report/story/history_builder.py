@@ -3,7 +3,8 @@
 A record is an event or a message. The evidence is the events that the failed check cites, and an
 influence is a record in the causal past of the evidence (see `influences.py`). If we can decode the
 run's protocols, `request_rows.py` lists requests in place of their packets. A message of any other
-protocol is called a plain message here.
+protocol is called a plain message here. Two kinds of failure have no useful causal past, and get
+their rows elsewhere: a missed update in `recovery.py`, and a flood in `flood.py`.
 
 Each source of rows has its own limit. Faults and lost messages are chosen by their distance in time
 from the failure, and may even follow it: if something never happened, they may have prevented it.
@@ -24,6 +25,7 @@ from typing import Final
 from simharness.report.story.cluster import cluster_sections, members_of
 from simharness.report.story.failure_history import History, HistoryRow, Section
 from simharness.report.story.fault_spans import CRASH_LABELS, FaultSpan, faults_of
+from simharness.report.story.flood import flood_rows
 from simharness.report.story.half_open import half_open_connections
 from simharness.report.story.influences import Influence
 from simharness.report.story.record_text import (
@@ -34,6 +36,7 @@ from simharness.report.story.record_text import (
     is_command,
     tag_of,
 )
+from simharness.report.story.recovery import recovery_rows, start_of
 from simharness.report.story.request_rows import request_rows
 from simharness.report.story.requests import MIN_REPEATS
 from simharness.report.story.run_report import MESSAGE_EVENTS, NOT_IN_TRACE, FailedCheck, RunReport
@@ -41,11 +44,12 @@ from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline, distance_ns
 from simharness.report.story.trial_report import trial_report
 from simharness.search.program_report import is_short_stall, short_stalls
-from simharness.simulator.engine.call_trace import Message, requests_of
+from simharness.simulator.engine.call_trace import Message, Request, requests_of
 from simharness.simulator.engine.records import ENGINE_EVENTS, OPERATION
 from simharness.simulator.process_formats.interactions import INTERACTION, interaction_of
 from simharness.simulator.process_formats.program_events import FAULT_EFFECTS, PROCESS_KINDS, PROGRAM_STALLED
 from simharness.simulator.process_formats.service_test import is_test_event
+from simharness.simulator.scenario.assertions import MissedUpdate
 from simharness.simulator.scenario.checks import Event
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import seconds
@@ -58,6 +62,7 @@ _MAX_FAULTS: Final = 8
 _MAX_LOST: Final = 3
 _MAX_HALF_OPEN: Final = 4
 _MAX_RELATED: Final = 5
+_MAX_LATE_CAUSES: Final = 8
 _MAX_SEARCHED: Final = 2_000
 """How many records near the evidence are searched for related rows."""
 _MIN_ID_CHARS: Final = 3
@@ -76,26 +81,15 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
     if failure.proof is not None and failure.proof.operations:
         return History(sections=sections)  # the proof replaces the requests and messages
     failed_ns = run.end_ns if failure.at_ns is None else failure.at_ns
-    cited = [event for event in failure.first_evidence if event.number != NOT_IN_TRACE]
     requests = [request for request in requests_of(run.messages) if request.sent_at_ns <= failed_ns]
 
-    rows: set[HistoryRow] = set()
-    if requests:
-        rows.update(request_rows(timeline, requests, cited, failed_ns))
+    if failure.missed_update is not None:
+        rows = _missed_update_rows(timeline, failure, failure.missed_update, failed_ns)
     else:
-        rows.update(row._replace(rank=LISTED_INFLUENCES) for row in _related_rows(timeline, cited))
-    influences = _choose_influences(timeline, failed_ns, has_requests=bool(requests))
-    if sections:  # the log lines replace the events
-        influences = [influence for influence in influences if isinstance(influence.record, Message)]
-    ranks: dict[HistoryRow, int] = {}  # several influences may share a row
-    for rank, influence in enumerate(influences, 1):
-        if influence.record not in cited and not _is_fault_effect(influence.record):
-            ranks.setdefault(_folded_row(timeline, influence, failed_ns), rank)
-    rows.update(row._replace(rank=rank) for row, rank in ranks.items())
-    rows.update(_evidence_row(event, failure) for event in cited)
+        rows = _causal_rows(timeline, failure, requests, failed_ns, has_sections=bool(sections))
+    if failure.is_overload:
+        rows.update(flood_rows(timeline, failed_ns))
     rows.update(_half_open_rows(run, failed_ns))
-    rows.update(_last_packet_rows(timeline, cited))
-    rows.update(_lost_rows(timeline, failure, failed_ns))
     rows.update(_fault_rows(run, failed_ns))
     rows.update(_fault_effect_rows(run, failed_ns))
     rows.update(_restart_rows(samples, failed_ns))
@@ -104,7 +98,54 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
     named_rows = [_rename_peers(row, names) for row in sorted(rows)]
     total_count = len(requests) + _count_records(timeline, failed_ns)
     listed_count = sum(row.records for row in named_rows if row.at_ns <= failed_ns)
-    return History(named_rows, left_out=total_count - listed_count, sections=sections)
+    return History(named_rows, left_out=max(total_count - listed_count, 0), sections=sections)
+
+
+def _causal_rows(
+    timeline: Timeline, failure: FailedCheck, requests: Sequence[Request], failed_ns: int, *, has_sections: bool
+) -> set[HistoryRow]:
+    """Return the evidence, the most important records in its causal past, and the lost messages near it."""
+    cited = [event for event in failure.first_evidence if event.number != NOT_IN_TRACE]
+    rows: set[HistoryRow] = set()
+    if requests:
+        rows.update(request_rows(timeline, requests, cited, failed_ns))
+    else:
+        rows.update(row._replace(rank=LISTED_INFLUENCES) for row in _related_rows(timeline, cited))
+    influences = _choose_influences(timeline, failed_ns, has_requests=bool(requests))
+    if has_sections:  # the log lines replace the events
+        influences = [influence for influence in influences if isinstance(influence.record, Message)]
+    ranks: dict[HistoryRow, int] = {}  # several influences may share a row
+    for rank, influence in enumerate(influences, 1):
+        if influence.record not in cited and not _is_fault_effect(influence.record):
+            ranks.setdefault(_folded_row(timeline, influence, failed_ns), rank)
+    rows.update(row._replace(rank=rank) for row, rank in ranks.items())
+    rows.update(_evidence_row(event, failure) for event in cited)
+    rows.update(_last_packet_rows(timeline, cited))
+    rows.update(_lost_rows(timeline, failure, failed_ns))
+    return rows
+
+
+def _missed_update_rows(
+    timeline: Timeline, failure: FailedCheck, missed: MissedUpdate, failed_ns: int
+) -> set[HistoryRow]:
+    """Return the wrong belief, and what its two peers did after the last change of the faults."""
+    start = start_of(timeline.faults, missed, failed_ns)
+    beliefs = [
+        event for event in failure.first_evidence if event.host == missed.observer and event.at_ns == missed.since_ns
+    ]
+    rows = [_evidence_row(event, failure) for event in beliefs]
+    rows += recovery_rows(timeline, missed, start, failed_ns)
+    if beliefs:  # if the belief began after the start, its causes are part of the story
+        causes = [influence for influence in timeline.influences if influence.at_ns > start.at_ns]
+        for rank, influence in enumerate(causes[:_MAX_LATE_CAUSES], 1):
+            rows.append(_influence_row(timeline, influence)._replace(rank=rank))
+    if failure.note:
+        after_all_events = len(timeline.run.trace.events)
+        rows.append(HistoryRow(failed_ns, after_all_events, missed.observer, failure.note, "broken", records=0))
+    first_of_each: dict[tuple[int, str, str], HistoryRow] = {}  # a record may be in several of these groups
+    for row in rows:
+        first_of_each.setdefault((row.at_ns, row.where, row.text), row)
+    return set(first_of_each.values())
 
 
 def _sections(timeline: Timeline, samples: SampledStates, failure: FailedCheck) -> list[Section]:

@@ -28,11 +28,13 @@ from simharness.simulator.engine.records import OPERATION
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.process_formats.consistency import CHECK_BEGAN
 from simharness.simulator.run import simulate
-from simharness.simulator.scenario.assertions import Evidence, Verdict
+from simharness.simulator.scenario.assertions import Evidence, MissedUpdate, Verdict
 from simharness.simulator.scenario.checks import Event, Trace
 from simharness.simulator.scenario.scenario import Scenario
 
 _MAX_EVIDENCE: Final = 6
+_OVERLOAD_RULES: Final = ("dispatch-budget", "pending-budget", "same-instant-loop", "program-stays-busy")
+"""The values of `EngineAbort.rule` that a flood of messages can cause."""
 
 NOT_IN_TRACE: Final = -1
 """The number of a placeholder event, which stands for a snapshot or the end of the run in the evidence."""
@@ -58,6 +60,10 @@ class FailedCheck(NamedTuple):
     """Whether `claim` and `report` make the fields of the evidence redundant."""
     proof: Proof | None = None
     """Set if a history has failed, in a check or in a workload."""
+    missed_update: MissedUpdate | None = None
+    """Set if one peer never learned the truth about another."""
+    is_overload: bool = False
+    """Whether the run was aborted because it exceeded a limit on its work."""
 
     def decisive_times_ns(self, end_ns: int) -> list[int]:
         """Return the times of the proof in ascending order, or else only the time of the failure, or else `end_ns`."""
@@ -115,7 +121,8 @@ def record_run(
     failures = [failed_check(verdict, run.events) for verdict in run.verdicts if verdict.outcome == "Fail"]
     end_ns = run.termination.at_ns
     if run.abort is not None:
-        failures.insert(0, FailedCheck("aborted", str(run.abort), end_ns, ()))
+        is_overload = run.abort.rule in _OVERLOAD_RULES
+        failures.insert(0, FailedCheck("aborted", str(run.abort), end_ns, (), is_overload=is_overload))
     messages = read_messages(calls.messages, scenario)
     trace = Trace(run.scenario, run.events)
     mark_injected_resets(messages, trace)
@@ -143,11 +150,16 @@ def failed_check(verdict: Verdict, events: Sequence[Event]) -> FailedCheck:
     steps = steps_of(verdict)
     at_ns = verdict.failed_at_ns
     evidence = [_cited_event(item, events) for item in verdict.evidence_near_failure(_MAX_EVIDENCE)]
+    if verdict.missed_update is not None and evidence and evidence[-1].number == NOT_IN_TRACE:
+        evidence[-1] = Event(NOT_IN_TRACE, at_ns, None, "no event has corrected this", {})
     if steps:  # for a stateful property, show the commands of the last step and their answers
         last_step_ns, _ = steps[-1]
         recent = [event for event in events if is_command(event) and last_step_ns <= event.at_ns <= at_ns]
         evidence = recent[-_MAX_EVIDENCE:]
-    failed = FailedCheck(verdict.name, claim_of(verdict), at_ns, evidence, verdict.note or "", steps)
+    note = verdict.note or ""
+    failed = FailedCheck(
+        verdict.name, claim_of(verdict), at_ns, evidence, note, steps, missed_update=verdict.missed_update
+    )
     if lines := explanation_of(verdict):
         return failed._replace(claim=lines[0], note="", report=lines[1:], is_explained=True)
     if proof := proof_of(verdict, events):

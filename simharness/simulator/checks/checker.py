@@ -24,7 +24,7 @@ from typing import Any, Final, Literal, NamedTuple, get_args
 
 import msgspec
 
-from simharness.simulator.scenario.assertions import Outcome
+from simharness.simulator.scenario.assertions import MissedUpdate, Outcome
 from simharness.simulator.scenario.checks import Event  # noqa: TC001  # the router loads it anyway
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import describe_exception, shown
@@ -187,6 +187,8 @@ class Checker:
         """An explanation of the outcome, where the cited records do not explain it."""
         self.broken_rule = ""
         """For a checker of several rules: the name of the one that has failed. Each name is a distinct failure."""
+        self.missed_update: MissedUpdate | None = None
+        """Set this if the failure is that one peer never learned the truth about another."""
         self.failing_index = -1
         """Which record of the evidence is the failing one: -1 for the last, 0 for the first."""
 

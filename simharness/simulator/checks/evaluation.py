@@ -183,6 +183,7 @@ class Evaluation:
             note=checker.note or msgspec.UNSET,
             failing=evidence[checker.failing_index] if checker.outcome == "Fail" else None,
             broken_rule=checker.broken_rule,
+            missed_update=checker.missed_update,
         )
 
     def verdicts(self) -> tuple[Verdict | None, ...]:

@@ -151,6 +151,24 @@ class Evidence(msgspec.Struct, frozen=True):
         return int(number) if number else None
 
 
+class MissedUpdate(msgspec.Struct, frozen=True):
+    """Says that a check has failed because the peer `observer` never learned the truth about the peer `subject`.
+
+    A checker sets it as `Checker.missed_update`. The report then begins at the last fault or repair that
+    concerns the two peers, and shows the first messages between them.
+
+    Example:
+        >>> def on_passed(self, at_ns):  # `b` still follows the old leader `a`
+        ...     self.missed_update = sim.extension.MissedUpdate(observer="b", subject="a")
+        ...     self.conclude("Fail", sim.extension.whole_stream(at_ns))
+    """
+
+    observer: str
+    subject: str
+    since_ns: int | None = None
+    """When the observer recorded its wrong belief. None if it has recorded nothing about the subject."""
+
+
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     """The result of one assertion in one run: its `Outcome`, and the records that support it (§10.2).
 
@@ -172,6 +190,8 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
     """The record that violated the claim: the first or last in `evidence`. None unless the verdict is Fail."""
     broken_rule: str = ""
     """The rule that failed, if the assertion checks several."""
+    missed_update: MissedUpdate | None = None
+    """Set if the failure is that one peer never learned the truth about another."""
 
     @property
     def failed_at_ns(self) -> int:
@@ -186,9 +206,9 @@ class Verdict(msgspec.Struct, frozen=True, kw_only=True):
         return self.evidence[-limit:]
 
     def as_json(self) -> dict[str, Any]:
-        """Return the verdict as a bundle stores it (§10.2). That form has no `failing` and no `broken_rule`."""
+        """Return the verdict as a bundle stores it (§10.2). That form lacks the fields that only reports use."""
         table: dict[str, Any] = msgspec.to_builtins(self)
-        del table["failing"], table["broken_rule"]
+        del table["failing"], table["broken_rule"], table["missed_update"]
         return table
 
 

@@ -132,9 +132,12 @@ class _AllAliveChecker(Checker):
             for subject in self.other_peers(observer):
                 belief = self.views.belief(observer, subject)
                 if belief is not None and belief.state != ALIVE:
-                    violations.append((belief.evidence, describe_belief(observer, subject, belief.state)))
+                    violations.append(
+                        (belief.evidence, describe_belief(observer, subject, belief.state), observer, subject)
+                    )
         if violations:
-            evidence, self.note = min(violations)
+            evidence, self.note, observer, subject = min(violations)
+            self.missed_update = self.views.missed_update(observer, subject)
             self.conclude("Fail", *self.views.failure_evidence(at_ns, self.peers, evidence))
 
     def pass_unless_missing(self, peers_without_view: list[str]) -> None:

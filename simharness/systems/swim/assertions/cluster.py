@@ -19,6 +19,7 @@ from simharness import Scenario
 from simharness.extension import (
     EvidenceRef,
     Handler,
+    MissedUpdate,
     Payload,
     SnapshotView,
     Subscription,
@@ -238,6 +239,16 @@ class Views:
         if any(observer in self.reporters for observer in observers):
             return (*sorted(records), whole_stream(at_ns))
         return records
+
+    def missed_update(self, observer: str, subject: str) -> MissedUpdate | None:
+        """Describe a wrong belief that was never corrected, for `Checker.missed_update`.
+
+        Return None for a bundled kind, because a snapshot does not say when a belief began.
+        """
+        if observer not in self.reporters:
+            return None
+        belief = self._beliefs.get(observer, {}).get(subject)
+        return MissedUpdate(observer, subject, since_ns=None if belief is None else belief.evidence.at_ns)
 
     def describe_missing(self, observer: str) -> MissingInput:
         """Say why the view of `observer` is not known."""

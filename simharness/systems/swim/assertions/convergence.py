@@ -15,6 +15,7 @@ from simharness.extension import (
     Checker,
     EvidenceRef,
     Facts,
+    MissedUpdate,
     Payload,
     SafetyAssertion,
     SnapshotView,
@@ -126,6 +127,7 @@ class _Counterexample(NamedTuple):
 
     evidence: tuple[EvidenceRef, ...]
     note: str
+    missed_update: MissedUpdate | None
 
 
 class _EventuallyChecker(Checker):
@@ -196,6 +198,7 @@ class _EventuallyChecker(Checker):
                 self.inconclusive(*(missing_input or self.describe_unproven(live) or no_instant))
             else:
                 self.note = self._last_counterexample.note
+                self.missed_update = self._last_counterexample.missed_update
                 self.conclude("Fail", *self._last_counterexample.evidence)
 
     def live_observers(self) -> list[str]:
@@ -237,7 +240,10 @@ class _EventuallyChecker(Checker):
         ]
         records = (belief.evidence for belief in beliefs.values())
         evidence = self.views.failure_evidence(self._deadline_ns, observers, *records)
-        return _Counterexample(evidence, ", but ".join(descriptions))
+        true_state = ALIVE if self.views.status.is_up(subject) else DEAD
+        mistaken = [observer for observer in observers if self.comparable_state(observer, subject) != true_state]
+        missed_update = self.views.missed_update(mistaken[0], subject) if mistaken else None
+        return _Counterexample(evidence, ", but ".join(descriptions), missed_update)
 
     def find_counterexample(self, observers: list[str]) -> _Counterexample | None:
         """Return beliefs that contradict the condition, or None if it holds. `observers` is never empty."""

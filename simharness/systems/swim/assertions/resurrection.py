@@ -123,11 +123,12 @@ class _DeadPeerResurrectsWithinChecker(Checker):
         for observer in held_dead:
             belief = self._views.belief(observer, self._peer)
             if belief is not None and belief.state != ALIVE:
-                violations.append((belief.evidence, describe_belief(observer, self._peer, belief.state)))
+                violations.append((belief.evidence, describe_belief(observer, self._peer, belief.state), observer))
 
         members = [observer for observer in observers if observer in reported.members]
         if violations:
-            evidence, self.note = min(violations)
+            evidence, self.note, observer = min(violations)
+            self.missed_update = self._views.missed_update(observer, self._peer)
             self.conclude("Fail", *self._views.failure_evidence(at_ns, held_dead, evidence))
         elif missing_input := reported.describe_missing(TRANSITION, members):
             self.inconclusive(*missing_input)

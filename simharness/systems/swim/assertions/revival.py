@@ -63,6 +63,7 @@ class _PeerStaysDeadChecker(Checker):
             belief = self._views.belief(observer, self._peer)
             if belief is not None and belief.state in (ALIVE, SUSPECT):
                 self.note = describe_belief(observer, self._peer, belief.state)
+                self.missed_update = self._views.missed_update(observer, self._peer)
                 self.conclude("Fail", *self._views.failure_evidence(at_ns, [observer], belief.evidence))
                 return
         if at_ns < self._end_ns:

@@ -1,0 +1,154 @@
+"""A failed recovery is told from the heal or restart onwards."""
+
+import re
+import sys
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+import simharness as sim
+from simharness.extension import Assertion
+from simharness.report.html.run_page import history_of
+from simharness.report.story.failure_history import history_lines, most_relevant
+from simharness.report.story.run_report import record_run
+from simharness.simulator.plugins.registry import KINDS
+from simharness.systems.swim.assertions import (
+    AllAliveAt,
+    AllAliveThroughout,
+    ConvergenceAfter,
+    DeadPeerResurrectsWithin,
+    PeerDetectedDeadWithin,
+)
+from tests.processes.executable.support import needs, scenario_of
+from tests.processes.running import S
+
+PEERS = ("a", "b", "c")
+KILL = sim.fault.PeerKill(at_ns=2 * S, peer="a")
+RESTART = (KILL, sim.fault.PeerResurrect(at_ns=8 * S, peer="a"))
+PARTITION = (sim.fault.Partition(at_ns=2 * S, peers_a=("a",), peers_b=("b", "c")), sim.fault.Heal(at_ns=8 * S))
+ALL_ALIVE = AllAliveAt(at_ns=15 * S, peers=PEERS)
+
+
+class NeverForgives(sim.Node):
+    """Sends a heartbeat each second. Three silent seconds make a peer Dead, for good."""
+
+    writes_to_dead = True
+
+    def on_start(self) -> None:
+        self.others = [peer for peer in PEERS if peer != self.id]
+        self.silence = dict.fromkeys(self.others, 0)
+        for peer in self.others:
+            self.record("SwimTransition", peer=peer, to="Alive")
+        self.after(S, self.beat)
+
+    def beat(self) -> None:
+        self.after(S, self.beat)
+        for peer in self.others:
+            if self.silence[peer] <= 3 or self.writes_to_dead:
+                self.send(peer, "heartbeat")
+            self.silence[peer] += 1
+            if self.silence[peer] == 4:
+                self.record("SwimTransition", peer=peer, to="Dead")
+
+    def on_heartbeat(self, sender: str) -> None:
+        if self.silence[sender] <= 3:
+            self.silence[sender] = 0
+
+
+class Silent(NeverForgives):
+    writes_to_dead = False
+
+
+NEVER_FORGIVES = sim.JsonKind(f"{__name__}:NEVER_FORGIVES", NeverForgives)
+SILENT = sim.JsonKind(f"{__name__}:SILENT", Silent)
+
+
+def nodes(kind: Any) -> sim.Scenario:
+    peers = tuple(
+        sim.scenario.PeerDecl(id=peer, kind=kind.kind_tag, initial_state="ready", tick_period_ns_override=S)
+        for peer in PEERS
+    )
+    return replace(scenario_of({}), peers=peers)
+
+
+def processes(runtime: str, function: str, **config: Any) -> sim.Scenario:
+    code = f"from tests.processes.apps import gossiping; gossiping.{function}()"
+    if runtime == "program":
+        config |= {"entry": f"tests.processes.apps.gossiping:{function}"}
+    else:
+        config |= {"command": [sys.executable, "-c", code]}
+    return scenario_of(dict.fromkeys(PEERS, config))
+
+
+def story(cluster: sim.Scenario, faults: Sequence[Any], assertion: Assertion) -> list[str]:
+    """Return the rows of the short report."""
+    scenario = replace(cluster, mutations=tuple(faults), assertions=(assertion,), duration_ns=16 * S)
+    run, _ = record_run(scenario, KINDS, "")
+    history = most_relevant(history_of(run, KINDS), room=14)
+    return [" ".join(line.split()) for line in history_lines(history, is_brief=True)]
+
+
+def has_row(rows: Sequence[str], pattern: str) -> bool:
+    return any(re.match(pattern, row) for row in rows)
+
+
+@pytest.mark.parametrize("faults", [RESTART, PARTITION], ids=["restart", "heal"])
+@pytest.mark.parametrize(
+    "assertion",
+    [
+        ALL_ALIVE,
+        AllAliveThroughout(window_start_ns=15 * S, window_end_ns=16 * S, peers=PEERS),
+        ConvergenceAfter(after_ns=8 * S, within_ns=7 * S, peers=PEERS),
+        DeadPeerResurrectsWithin(peer="a", after_ns=8 * S, within_ns=7 * S),
+    ],
+    ids=lambda assertion: type(assertion).__name__,
+)
+def test_the_first_messages_after_the_repair_are_listed(faults: Sequence[Any], assertion: Assertion) -> None:
+    rows = story(nodes(NEVER_FORGIVES), faults, assertion)
+    assert has_row(rows, r"8\.000 s network: end of `(a down|network cut: a \| b, c)`")
+    assert has_row(rows, r"[89]\.\d+ s a to [bc]: heartbeat arrived")
+    assert has_row(rows, r"[89]\.\d+ s [bc] to a: heartbeat arrived")
+    assert not has_row(rows, r".* lost, ")
+
+
+def test_the_report_says_if_there_was_no_message() -> None:
+    rows = story(nodes(SILENT), RESTART, DeadPeerResurrectsWithin(peer="a", after_ns=8 * S, within_ns=7 * S))
+    assert "15.000 s b to a: no message was sent since 8.000 s" in rows
+    assert has_row(rows, r"15\.000 s a to b: messages since 8\.000 s: \d sent")
+    assert "15.000 s b: b holds a Dead" in rows
+
+
+def test_the_story_begins_at_the_last_repair_that_concerns_the_two_peers() -> None:
+    second_outage = (replace(KILL, at_ns=9 * S), sim.fault.PeerResurrect(at_ns=10 * S, peer="a"))
+    other_outage = (sim.fault.PeerKill(at_ns=11 * S, peer="c"), sim.fault.PeerResurrect(at_ns=12 * S, peer="c"))
+    faults = (*RESTART, *second_outage, *other_outage)
+    rows = story(nodes(NEVER_FORGIVES), faults, AllAliveAt(at_ns=15 * S, peers=("a", "b")))
+    assert has_row(rows, r"10\.000 s network: end of `a down`")
+
+
+def test_a_missed_death_is_told_from_the_crash() -> None:
+    rows = story(nodes(NEVER_FORGIVES), [KILL], PeerDetectedDeadWithin(peer="a", after_ns=2 * S, within_ns=2 * S))
+    assert has_row(rows, r"2\.000 s network: start of `a down`")
+    assert has_row(rows, r"3\.\d+ s b to a: heartbeat lost, host killed")
+    assert "4.000 s b: b holds a Alive" in rows
+
+
+def test_a_belief_that_begins_after_the_repair_keeps_its_causes() -> None:
+    """The heal comes just too late for the last heartbeat."""
+    partition, _ = PARTITION
+    faults = (partition, sim.fault.Heal(at_ns=4 * S + S // 2))
+    rows = story(nodes(NEVER_FORGIVES), faults, ALL_ALIVE)
+    assert has_row(rows, r"4\.500 s network: end of")
+    assert has_row(rows, r"5\.000 s \w: SwimTransition peer=\w to=Dead")
+    assert has_row(rows, r"15\.000 s \w to \w: messages since 5\.000 s")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("runtime", ["program", pytest.param("executable", marks=needs())])
+@pytest.mark.parametrize(("transport", "faults"), [("udp", RESTART), ("tcp", PARTITION)], ids=["udp", "tcp"])
+def test_the_packets_of_processes_are_listed(runtime: str, transport: str, faults: Sequence[Any]) -> None:
+    rows = story(processes(runtime, transport), faults, ALL_ALIVE)
+    assert has_row(rows, rf"[89]\.\d+ s a to [bc]: {transport} arrived: type=heartbeat from=a")
+    assert has_row(rows, rf"[89]\.\d+ s [bc] to a: {transport} arrived: type=heartbeat")
