@@ -222,7 +222,7 @@ class SimulationMachine(RuleBasedStateMachine):
             if getattr(cls, kind, None) in (None, built_in_rule):
                 setattr(cls, kind, built_in_rule if kind in cls.faults.kinds else None)
         if cls.after_event in (None, _AFTER_EVENT):
-            has_triggers = cls.faults.events is not None and bool(cls.faults.kinds)
+            has_triggers = cls.faults.has_triggers and bool(cls.faults.kinds)
             cls.after_event = _AFTER_EVENT if has_triggers else None  # type: ignore[method-assign, assignment]  # None removes a rule
 
     def __new__(cls, *args: Any, **kwargs: Any) -> Self:

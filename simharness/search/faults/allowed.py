@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 
 from simharness.search.draws.numbers import favouring, ints, logarithmic, pick, pool
 from simharness.simulator.scenario.mutations import Recovery, kinds_in
+from simharness.support.errors import ArgumentError
 from simharness.support.units import PPM
 
 _MANY_KINDS: Final = 4
@@ -81,6 +82,24 @@ class Faults(msgspec.Struct, frozen=True, kw_only=True):
     """Gets the machine of a property, and names the leader."""
     is_limited: bool = False
     """Whether the test has limited all durations, so that each lasting fault needs an end in time."""
+    from_ms: int = 0
+    """The earliest time of a fault."""
+
+    @property
+    def has_triggers(self) -> bool:
+        """Whether a saved fault may refer to an event instead of a time. That event could move before `from_ms`."""
+        return self.events is not None and not self.from_ms
+
+    def starting_at(self, from_ms: int) -> Self:
+        """Return a copy in which no fault begins before `from_ms`.
+
+        Raises:
+            InputError: If the faults follow named events.
+        """
+        if self.events:
+            rule = "cannot be combined with a time before which no fault begins, such as `from_ms`. Remove it"
+            raise ArgumentError("sim.after_events", rule)
+        return msgspec.structs.replace(self, from_ms=from_ms)
 
     def limited_to(self, limit_ms: int) -> Self:
         """Return a copy in which no fault and no delay lasts longer than `limit_ms`."""

@@ -150,6 +150,7 @@ def faults(
     peers: Iterable[str | Kind] = (),
     leader: Callable[[Any], str | None] | None = None,
     outage_seconds: float | None = None,
+    from_ms: int = 0,
     **numbers: Unpack[FaultOptions],
 ) -> Faults:
     """Return the faults that a property may inject. Each example uses a random subset of them.
@@ -162,6 +163,7 @@ def faults(
             Without this function, the leader is guessed from the traffic.
         outage_seconds: The limit on all durations. Unless `duration_ms` is set, they are spread on a log scale from
             50 ms to this limit.
+        from_ms: The earliest time of a fault, so that the system can start undisturbed. It excludes `sim.after_events`.
         numbers: Any of the options below. Each number is an integer or a strategy.
 
     Keyword Args:
@@ -202,6 +204,10 @@ def faults(
         leader=leader,
         **options,
     )
+    if type(from_ms) is not int or from_ms < 0:
+        raise ArgumentError("sim.faults(from_ms)", f"must be an integer of at least 0, not {from_ms!r}")
+    if from_ms:
+        allowed = allowed.starting_at(from_ms)
     if outage_seconds is None:
         return allowed
     outage_ms = checked_outage_ms(outage_seconds, where="sim.faults(outage_seconds)")

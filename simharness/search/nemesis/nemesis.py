@@ -156,8 +156,9 @@ class _Execution:
         """The peers in `_restart_ns_by_peer` whose start has not been passed on as a cue yet."""
         self._waits_from_ns = self._waits_until_ns = 0
         if subject.is_working:
+            until_start_ms = max(0, window.start_ns - run.now_ns) // NS_PER_MS
             for step in plan.background:
-                self._inject_step(step, Moment(Cue.TIME))
+                self._inject_step(step._replace(delay_ms=until_start_ms), Moment(Cue.TIME))
             self._steps_taken = 0  # the limit applies to incidents
         self._await_cue(window.start_ns + plan.start_ms * NS_PER_MS, previous_end_ns=None)
 

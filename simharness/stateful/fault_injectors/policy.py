@@ -28,6 +28,7 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.stateful.fault_injectors.after_events import AfterEventsInjector, aimable
 from simharness.stateful.fault_injectors.drawn_times import DrawnTimesInjector, Pace
 from simharness.stateful.fault_injectors.subject import PropertySubject
+from simharness.support.units import NS_PER_MS
 
 _SPACING_DIVISORS: Final = st.sampled_from((2, 4, 8, 16, 1_000))
 """Small values leave the system time to work between faults. Large values make faults overlap."""
@@ -73,9 +74,11 @@ class Policy(NamedTuple):
         only_after_events = False
         if not has_plan:
             kinds = draws(allowed.subsets())
-            if allowed.events is not None:
+            if allowed.has_triggers:
                 only_after_events = draws(st.booleans())
-        while_working = kinds_while_working(kinds, allowed, scenario) if may_skip_rules else ()
+        while_working: tuple[str, ...] = ()
+        if may_skip_rules and not allowed.from_ms:
+            while_working = kinds_while_working(kinds, allowed, scenario)
         if while_working and not draws(_WHILE_WORKING):
             while_working = ()
         return cls(allowed, kinds, has_plan, only_after_events, draws(_SPACING_DIVISORS), while_working)
@@ -85,8 +88,9 @@ class Policy(NamedTuple):
     ) -> tuple[FaultInjector, Pace]:
         """Create the injector and the rate limit for a new run. The other arguments are those of `PropertySubject`."""
         only_after_events = self.only_after_events and any(aimable(kind, run.fault_state) for kind in self.kinds)
-        spacing_ns = last_ns // self.spacing_divisor
-        first_ns = 0 if only_after_events else spacing_ns
+        from_ns = self.allowed.from_ms * NS_PER_MS
+        spacing_ns = max(0, last_ns - from_ns) // self.spacing_divisor
+        first_ns = 0 if only_after_events else max(from_ns, spacing_ns)
         pace = Pace(run, self.kinds, first_ns=first_ns, spacing_ns=spacing_ns, last_ns=last_ns)
 
         injector: FaultInjector
@@ -101,7 +105,7 @@ class Policy(NamedTuple):
         if self.while_working:
             injector = WhileWorkingInjector(run, draws, self.while_working, self.allowed, last_ns)
 
-        if any(peer.kind in PROCESS_KINDS for peer in run.base.peers):
+        if not from_ns and any(peer.kind in PROCESS_KINDS for peer in run.base.peers):
             self._inject_startup_faults(draws, run, last_ns)
         return injector, pace
 
