@@ -26,9 +26,12 @@ SYSTEM: Final = Plugin(
     },
     checks={
         "healthy_cluster": "simharness.systems.swim.checks:healthy_cluster",
+        "incarnation_rules_hold": "simharness.systems.swim.assertions.incarnation_rules:IncarnationRulesHold",
         "join_sends_no_names_again": "simharness.systems.swim.assertions.traffic:join_sends_no_names_again",
         "know_each_other": "simharness.systems.swim.assertions.shared_state:KnowEachOther",
+        "load_bounded": "simharness.systems.swim.assertions.load:LoadBounded",
         "no_new_accusation": "simharness.systems.swim.assertions.accusations:NoNewAccusation",
+        "none_dead_throughout": "simharness.systems.swim.assertions.alive:NoneDeadThroughout",
         "only_dead_peers_declared_dead": "simharness.systems.swim.checks:only_dead_peers_declared_dead",
         "peer_stays_dead": "simharness.systems.swim.assertions.revival:PeerStaysDead",
         "traffic_settles": "simharness.systems.swim.protocol_checks:traffic_settles",

@@ -21,6 +21,8 @@ class NoNewAccusation(SafetyAssertion, frozen=True, kw_only=True, tag="no_new_ac
     window_start_ns: int
     window_end_ns: int
     peers: tuple[str, ...]
+    allows_suspect: bool = False
+    """Whether only a move from Alive or Suspect to Dead or Unknown counts, as is right on links that lose messages."""
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -33,6 +35,7 @@ class _NoNewAccusationChecker(Checker):
     def __init__(self, assertion: NoNewAccusation, cluster: Cluster) -> None:
         super().__init__()
         self._peers = assertion.peers
+        self._allows_suspect = assertion.allows_suspect
         self._start_ns = assertion.window_start_ns
         self._end_ns = assertion.window_end_ns
         self._views = Views(assertion.peers, cluster)
@@ -59,7 +62,10 @@ class _NoNewAccusationChecker(Checker):
         self._views.on_transition(at_ns, host, event, key)
         if subject == host or subject not in self._peers or new_state == old_state:
             return
-        is_accusation = old_state == ALIVE or new_state == SUSPECT
+        if self._allows_suspect:
+            is_accusation = old_state in (ALIVE, SUSPECT) and new_state not in (ALIVE, SUSPECT)
+        else:
+            is_accusation = old_state == ALIVE or new_state == SUSPECT
         if is_accusation and self._start_ns <= at_ns <= self._end_ns and self.outcome is None:
             self.note = f"{host} moves {subject} from {old_state} to {new_state}"
             self.conclude("Fail", EvidenceRef(at_ns, "", key))

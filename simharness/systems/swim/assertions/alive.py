@@ -22,7 +22,7 @@ from simharness.extension import (
     Subscription,
 )
 from simharness.systems.swim.assertions.cluster import Cluster, Views, describe_belief, single_peer_errors
-from simharness.systems.swim.assertions.events import ALIVE, CHECK_WHILE_UP, UNKNOWN
+from simharness.systems.swim.assertions.events import ALIVE, CHECK_WHILE_UP, SUSPECT, UNKNOWN
 
 
 class AllAliveAt(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_at"):
@@ -65,13 +65,13 @@ class AllAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="all_al
     window_end_ns: int
     peers: tuple[str, ...]
 
-    @staticmethod
-    def all_peers(*, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> AssertionTemplate:
+    @classmethod
+    def all_peers(cls, *, kind: str | None = None, from_ms: int = 0, until_ms: int | None = None) -> AssertionTemplate:
         """Return a template that asserts this for all peers of `kind` as one group."""
 
         def bind(facts: Facts) -> Iterator[Assertion]:
             start_ns, end_ns = facts.window(from_ms, until_ms)
-            yield AllAliveThroughout(peers=facts.peers(kind), window_start_ns=start_ns, window_end_ns=end_ns)
+            yield cls(peers=facts.peers(kind), window_start_ns=start_ns, window_end_ns=end_ns)
 
         return AssertionTemplate(bind)
 
@@ -89,15 +89,25 @@ class AllAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="all_al
 
         :meta private:
         """
-        return _AllAliveThroughoutChecker(self, Cluster(scenario))
+        return _AllAliveThroughoutChecker(self, Cluster(scenario), accepted=(ALIVE,))
+
+
+class NoneDeadThroughout(AllAliveThroughout, frozen=True, kw_only=True, tag="none_dead_throughout"):
+    """In the whole window each of `peers` holds the others Alive or Suspect: none is declared Dead or removed."""
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        return _AllAliveThroughoutChecker(self, Cluster(scenario), accepted=(ALIVE, SUSPECT))
 
 
 class _AllAliveChecker(Checker):
     """The base of both checkers: keeps `views` up to date with the states that `peers` hold for each other."""
 
-    def __init__(self, peers: tuple[str, ...], cluster: Cluster) -> None:
+    def __init__(self, peers: tuple[str, ...], cluster: Cluster, accepted: tuple[str, ...]) -> None:
         super().__init__()
         self.peers = peers
+        self.accepted = accepted
+        """The states that are not a violation."""
         self.views = Views(peers, cluster)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
@@ -126,12 +136,12 @@ class _AllAliveChecker(Checker):
         return (peer for peer in self.peers if peer != observer)
 
     def check_views(self, at_ns: int) -> None:
-        """Fail if a named peer is currently held in a state other than Alive, and cite the oldest such record."""
+        """Fail if a named peer is currently held in a state that is not accepted, and cite the oldest such record."""
         violations = []
         for observer in self.peers:
             for subject in self.other_peers(observer):
                 belief = self.views.belief(observer, subject)
-                if belief is not None and belief.state != ALIVE:
+                if belief is not None and belief.state not in self.accepted:
                     violations.append((belief.evidence, describe_belief(observer, subject, belief.state)))
         if violations:
             evidence, self.note = min(violations)
@@ -149,7 +159,7 @@ class _AllAliveAtChecker(_AllAliveChecker):
     """Checks the views once, at the end of the instant `at_ns`. A peer that is missing from a view is a violation."""
 
     def __init__(self, assertion: AllAliveAt, cluster: Cluster) -> None:
-        super().__init__(assertion.peers, cluster)
+        super().__init__(assertion.peers, cluster, accepted=(ALIVE,))
         self.wake(assertion.at_ns)
 
     def on_passed(self, at_ns: int) -> None:
@@ -166,8 +176,8 @@ class _AllAliveThroughoutChecker(_AllAliveChecker):
     the start of the window, and any other peer needs a snapshot in the window.
     """
 
-    def __init__(self, assertion: AllAliveThroughout, cluster: Cluster) -> None:
-        super().__init__(assertion.peers, cluster)
+    def __init__(self, assertion: AllAliveThroughout, cluster: Cluster, accepted: tuple[str, ...]) -> None:
+        super().__init__(assertion.peers, cluster, accepted)
         self._start_ns = assertion.window_start_ns
         self._end_ns = assertion.window_end_ns
         # Both fields describe only what has happened inside the window.
@@ -184,7 +194,7 @@ class _AllAliveThroughoutChecker(_AllAliveChecker):
             self._peer_was_down = True
 
     def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        """Fail on a transition to a state other than Alive, or, inside the window, from one."""
+        """Fail on a transition to a state that is not accepted, or, inside the window, from one."""
         assert host is not None
         subject = str(event.get("peer"))
         old_state = event.get("from")
@@ -195,17 +205,17 @@ class _AllAliveThroughoutChecker(_AllAliveChecker):
         if subject not in self.other_peers(host) or not self._in_window(at_ns):
             return
         # The old state of a transition at the very start of the window lies outside the window.
-        was_not_alive = at_ns > self._start_ns and old_state != ALIVE
-        if was_not_alive or event.get("to") != ALIVE:
+        was_wrong = at_ns > self._start_ns and old_state not in self.accepted
+        if was_wrong or event.get("to") not in self.accepted:
             self.violated(EvidenceRef(at_ns, "", key))
 
     def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
-        """Fail on a snapshot in the window that lacks a named peer or shows it in a state other than Alive."""
+        """Fail on a snapshot in the window that lacks a named peer or shows it in a state that is not accepted."""
         super().on_snapshot(at_ns, host, snapshot, key)
         if not self._in_window(at_ns):
             return
         self._peers_with_view.add(host)
-        if any(snapshot.state(peer) != ALIVE for peer in self.other_peers(host)):
+        if any(snapshot.state(peer) not in self.accepted for peer in self.other_peers(host)):
             self.violated(EvidenceRef(at_ns, host, key))
 
     def on_passed(self, at_ns: int) -> None:

@@ -20,7 +20,7 @@ ALIVE: Final = "Alive"
 SUSPECT: Final = "Suspect"
 DEAD: Final = "Dead"
 _STATES: Final = (ALIVE, SUSPECT, DEAD, UNKNOWN)
-_OPTIONAL_FIELDS: Final = ("from", "probe_kind")
+_OPTIONAL_FIELDS: Final = ("from", "probe_kind", "incarnation")
 
 
 class MissingInput(NamedTuple):
@@ -42,7 +42,7 @@ class ReportedEvents:
         self._reporters = reporters
         # The allowed values by event kind and field. None allows any integer that is not negative.
         self._allowed: dict[str, dict[str, tuple[str, ...] | None]] = {
-            TRANSITION: {"peer": peer_ids, "to": _STATES, "from": _STATES},
+            TRANSITION: {"peer": peer_ids, "to": _STATES, "from": _STATES, "incarnation": None},
             PROBE_ACKED: {"target": peer_ids},
             PROBE_TIMED_OUT: {"target": peer_ids, "probe_kind": ("direct", "indirect")},
             INCARNATION_BUMPED: {"to": None, "from": None},

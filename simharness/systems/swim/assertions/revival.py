@@ -16,6 +16,11 @@ class PeerStaysDead(SafetyAssertion, frozen=True, kw_only=True, tag="peer_stays_
     observers: tuple[str, ...]
     window_start_ns: int
     window_end_ns: int
+    no_revival_from_ns: int | None = None
+    """From this earlier time on, an observer that has accused the peer must not hold it Alive again.
+
+    Only the peer itself can refute an accusation (SWIM paper, §4.2), so this is the time of its crash.
+    """
 
     def presumed_peer(self) -> str:
         """Return the peer whose crash the shrinker must keep."""
@@ -35,6 +40,9 @@ class _PeerStaysDeadChecker(Checker):
         self._observers = assertion.observers
         self._start_ns = assertion.window_start_ns
         self._end_ns = assertion.window_end_ns
+        self._no_revival_from_ns = assertion.no_revival_from_ns
+        self._accusers: set[str] = set()
+        """The observers that have moved the peer out of Alive since `no_revival_from_ns`."""
         self._views = Views((assertion.peer,), cluster)
         self.wake(self._start_ns)
 
@@ -53,10 +61,17 @@ class _PeerStaysDeadChecker(Checker):
     def _on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         assert host is not None
         self._views.on_transition(at_ns, host, event, key)
-        is_revival = event.get("peer") == self._peer and event.get("to") in (ALIVE, SUSPECT)
-        if is_revival and self._start_ns < at_ns <= self._end_ns and self.outcome is None:
-            self.note = describe_belief(host, self._peer, event["to"])
+        if event.get("peer") != self._peer or at_ns > self._end_ns or self.outcome is not None:
+            return
+        state = event["to"]
+        if state == ALIVE and host in self._accusers:
+            self.note = f"{host} holds {self._peer} Alive again, although {self._peer} is down and cannot have refuted"
             self.conclude("Fail", EvidenceRef(at_ns, "", key))
+        elif state in (ALIVE, SUSPECT) and at_ns > self._start_ns:
+            self.note = describe_belief(host, self._peer, state)
+            self.conclude("Fail", EvidenceRef(at_ns, "", key))
+        elif state != ALIVE and self._no_revival_from_ns is not None and at_ns >= self._no_revival_from_ns:
+            self._accusers.add(host)
 
     def on_passed(self, at_ns: int) -> None:
         for observer in self._observers:

@@ -1,0 +1,146 @@
+"""The assertion `incarnation_rules_hold`, which checks how members use incarnation numbers (SWIM paper, §4.2).
+
+A member *refutes* an accusation by raising its own incarnation number. That makes all earlier
+accusations stale. A new accusation must name the new number, so it can only be made after the refutation.
+A member that refutes twice with no accusation in between has therefore answered a stale rumour. Each
+such answer is new gossip, which is how a flap sustains itself.
+"""
+
+from simharness import Scenario
+from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion, Subscription
+from simharness.systems.swim.assertions.cluster import Cluster, ClusterStatus
+from simharness.systems.swim.assertions.events import (
+    ALIVE,
+    INCARNATION_BUMPED,
+    PROBE_TIMED_OUT,
+    SUSPECT,
+    TRANSITION,
+    ReportedEvents,
+)
+
+
+class IncarnationRulesHold(SafetyAssertion, frozen=True, kw_only=True, tag="incarnation_rules_hold"):
+    """A member raises its incarnation at most once for each accusation, and no other member changes that number.
+
+    The rules, in the window:
+
+    - Between two refutations by a member, some peer has moved it out of Alive, or has failed to probe it.
+    - No peer holds a member at a higher incarnation than the member has used.
+    - No peer moves a member to Alive or Suspect at a lower incarnation than it held before.
+
+    The last two rules apply to transitions with the field `incarnation`. A member that has restarted is
+    not judged, because the numbers of its former life are still around. The verdict is Inconclusive if no
+    member refutes anything in the window.
+    """
+
+    window_start_ns: int
+    window_end_ns: int
+
+    def checker(self, scenario: Scenario) -> Checker:
+        """Return a new checker for one run."""
+        return _IncarnationRulesChecker(self, Cluster(scenario))
+
+
+class _IncarnationRulesChecker(Checker):
+    """Follows all members from the start of the run, and judges the events in the window."""
+
+    def __init__(self, assertion: IncarnationRulesHold, cluster: Cluster) -> None:
+        super().__init__()
+        self._start_ns = assertion.window_start_ns
+        self._end_ns = assertion.window_end_ns
+        self._status = ClusterStatus(cluster)
+        self._reported = ReportedEvents(cluster.reporters, cluster.peer_ids)
+        self._restarted: set[str] = set()
+        self._incarnations: dict[str, int] = {}
+        """Each member's own number."""
+        self._last_bumps: dict[str, EvidenceRef] = {}
+        self._accused: set[str] = set()
+        """The members that were accused since their last refutation."""
+        self._held: dict[tuple[str, str], int] = {}
+        """The incarnation at which an observer holds a member Alive or Suspect, by observer and member."""
+        self._has_refutation = False
+        self.wake(self._end_ns)
+
+    def subscriptions(self) -> tuple[Subscription, ...]:
+        return (
+            *self._reported.subscriptions(),
+            *self._status.subscriptions(self._on_status_event),
+            Subscription(TRANSITION, "", "", self._on_transition),
+            Subscription(PROBE_TIMED_OUT, "", "", self._on_failed_probe),
+            Subscription(INCARNATION_BUMPED, "", "", self._on_bump),
+        )
+
+    def _on_status_event(self, _at_ns: int, host: str | None, event: Payload, _key: int) -> None:
+        change = self._status.apply(host, event)
+        if change is not None and change.kind == "rebuilt":
+            self._restarted.add(change.peer)
+
+    def _on_failed_probe(self, _at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
+        if event.get("probe_kind") != "direct":
+            self._accused.add(str(event.get("target")))
+
+    def _on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+        assert host is not None
+        member = str(event.get("peer"))
+        state = event.get("to")
+        if member == host:
+            return
+        if state != ALIVE:
+            self._accused.add(member)
+
+        # In the paper, Dead overrides any incarnation, so the order starts afresh after it.
+        previous = self._held.pop((host, member), None)
+        incarnation = event.get("incarnation")
+        if type(incarnation) is not int or state not in (ALIVE, SUSPECT):
+            return
+        self._held[host, member] = incarnation
+        if not self._is_judged(at_ns, member) or host in self._restarted:
+            return
+        belief = f"{host} holds {member} {state} at incarnation {incarnation}"
+        ref = EvidenceRef(at_ns, "", key)
+        if incarnation > self._incarnations.get(member, incarnation):
+            self._fail("invented incarnation", f"{belief}, but {member} is at {self._incarnations[member]}", ref)
+        elif previous is not None and incarnation < previous:
+            self._fail("stale update", f"{belief}, although it already knew incarnation {previous}", ref)
+
+    def _on_bump(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+        assert host is not None
+        incarnation = event.get("to")
+        if type(incarnation) is not int:
+            return  # `ReportedEvents` refuses it
+        # Without a previous number, this event gives the initial one.
+        previous = event.get("from", self._incarnations.get(host, incarnation))
+        self._incarnations[host] = incarnation
+        if incarnation == previous:
+            return
+
+        ref = EvidenceRef(at_ns, "", key)
+        if self._is_judged(at_ns, host):
+            self._has_refutation = True
+            if host not in self._accused:
+                note = f"{host} raises its incarnation to {incarnation}, but nothing has accused it at {previous}"
+                earlier = [self._last_bumps[host]] if host in self._last_bumps else []
+                self._fail("refutation without a cause", note, *earlier, ref)
+        self._accused.discard(host)
+        self._last_bumps[host] = ref
+
+    def _is_judged(self, at_ns: int, member: str) -> bool:
+        return self._start_ns <= at_ns <= self._end_ns and member not in self._restarted and self.outcome is None
+
+    def _fail(self, rule: str, note: str, *evidence: EvidenceRef) -> None:
+        self.broken_rule = rule
+        self.note = note
+        self.conclude("Fail", *evidence)
+
+    def on_passed(self, _at_ns: int) -> None:
+        members = sorted(self._reported.members)
+        if missing := self._reported.describe_missing(INCARNATION_BUMPED, members):
+            next_step = "Record it when a member starts and when it refutes. Without incarnations, leave this check out"
+            self.inconclusive(missing.reason, next_step)
+        elif missing := self._reported.describe_missing(TRANSITION, members):
+            self.inconclusive(*missing)
+        elif self._has_refutation:
+            self.conclude("Pass")
+        else:
+            next_step = f"Check that members record `{INCARNATION_BUMPED}` when they refute, or run more examples"
+            self.inconclusive("no member raised its incarnation in the window", next_step)

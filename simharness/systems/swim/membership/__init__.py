@@ -1,0 +1,49 @@
+"""Ready-made properties for any membership protocol that records `SwimTransition` events.
+
+Describe the implementation in a `Member`. `properties` then gives it every property that applies.
+
+The claims come from the SWIM paper (Das, Gupta and Motivala, 2002), from Lifeguard (Dadgar, Phillips
+and Currey, 2018) and from §10 of the specification. Start reading in `expectations.py`, which derives
+them from the faults of a run. `library.py` has the properties, and `outages.py` draws their faults.
+
+Example:
+    >>> from simharness.systems.swim import membership
+    >>> MEMBER = membership.Member("swim", settle_ms=30_000, tolerated_outage_ms=1_000)
+    >>> TestSwim = membership.properties(MEMBER)
+"""
+
+from simharness.systems.swim.membership.library import (
+    DeathAfterOutage,
+    DeathIsDetected,
+    GossipFlap,
+    Healthy,
+    LastSurvivor,
+    NoFlap,
+    NoHeadOfLineBlocking,
+    OneLinkCut,
+    PartitionHeals,
+    RandomFaults,
+    RestartRejoins,
+    ShortOutage,
+    TrafficIsBounded,
+)
+from simharness.systems.swim.membership.member import Member
+from simharness.systems.swim.membership.suite import properties
+
+__all__ = [
+    "DeathAfterOutage",
+    "DeathIsDetected",
+    "GossipFlap",
+    "Healthy",
+    "LastSurvivor",
+    "Member",
+    "NoFlap",
+    "NoHeadOfLineBlocking",
+    "OneLinkCut",
+    "PartitionHeals",
+    "RandomFaults",
+    "RestartRejoins",
+    "ShortOutage",
+    "TrafficIsBounded",
+    "properties",
+]

@@ -1,0 +1,130 @@
+"""The base classes of the membership properties, which derive a user's subclass from its `member`."""
+
+from collections.abc import Iterator
+from typing import ClassVar, Final
+
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+import simharness as sim
+from simharness.extension import Assertion, AssertionTemplate, Facts
+from simharness.scenario import SnapshotDecl
+from simharness.systems.swim.assertions.cluster import Cluster
+from simharness.systems.swim.assertions.events import TRANSITION
+from simharness.systems.swim.membership.expectations import Expectations
+from simharness.systems.swim.membership.member import MIN_PEERS, Member
+from simharness.systems.swim.membership.outages import Script
+
+_SNAPSHOTS_PER_SETTLE_TIME: Final = 10
+
+
+class _BuiltInAssertions(AssertionTemplate, frozen=True):
+    """The template of a property's own assertions, as opposed to those that a user adds."""
+
+
+class MembershipProperty(sim.SimulationMachine):
+    """A property that is configured by one attribute, `member`.
+
+    The classes of this package are abstract. When a user subclasses one, `_configure` sets the
+    attributes of `SimulationMachine`, and `_expect` is put before the user's `assertions`.
+    """
+
+    member: ClassVar[Member]
+    max_examples = 20
+
+    def __init_subclass__(cls) -> None:
+        """Configure a user's subclass.
+
+        Raises:
+            TypeError: If it has no `member`, sets a derived attribute, or does not apply to its member.
+        """
+        is_user_class = cls.__module__.rpartition(".")[0] != __package__
+        if is_user_class:
+            if mistake := cls._find_mistake():
+                raise TypeError(f"{cls.__qualname__}: {mistake}")
+            cls._configure()
+        # The base class reads what `_configure` has set, and validates `assertions` before we iterate over them.
+        super().__init_subclass__()
+        # An inherited template would use the parent's member.
+        user_assertions = [item for item in cls.assertions if not isinstance(item, _BuiltInAssertions)]
+        cls.assertions = (_BuiltInAssertions(cls._expect), *user_assertions)
+
+    @classmethod
+    def why_not_applicable(cls, member: Member) -> str | None:
+        """Return why the protocol or its deployment makes this property pointless, or None.
+
+        :meta private:
+        """
+        del member
+        return None
+
+    @classmethod
+    def _find_mistake(cls) -> str | None:
+        """Return what is wrong with a user's subclass, or None. `_configure` has not run yet."""
+        if not isinstance(getattr(cls, "member", None), Member):
+            return "set `member = membership.Member(KIND, settle_ms=...)`"
+        for name in ("scenarios", "max_duration_ms", "quiet_ms"):
+            if name in vars(cls):
+                return f"remove `{name}`, which is derived from `member`"
+        return cls.why_not_applicable(cls.member)
+
+    @classmethod
+    def _configure(cls) -> None:
+        raise NotImplementedError  # each subclass defines it
+
+    @classmethod
+    def _clusters(cls) -> st.SearchStrategy[sim.Scenario]:
+        """Return a strategy for clusters without faults."""
+        member = cls.member
+        peers = sim.ints(MIN_PEERS, member.max_peers)
+        return sim.meshes(member.kind, peers=peers, config=member.config, link=member.link, via=member.via)
+
+    @classmethod
+    def _lasting(cls, cluster: sim.Scenario, end_ns: int) -> sim.Scenario:
+        """Give a scenario its duration, and the state snapshots in which the bundled SWIM shows its views."""
+        period_ns = cls.member.settle_ns // _SNAPSHOTS_PER_SETTLE_TIME
+        snapshot_times = () if Cluster(cluster).reporters else range(period_ns, end_ns + 1, period_ns)
+        snapshots = tuple([SnapshotDecl(at_ns=at_ns) for at_ns in snapshot_times])
+        return replace(cluster, duration_ns=end_ns, snapshots=snapshots)
+
+    @classmethod
+    def _expect(cls, facts: Facts) -> Iterator[Assertion]:
+        """Yield the assertions of one scenario. By default they are the claims about the views."""
+        yield from Expectations(cls.member, facts).assertions()
+        # A member that never reports a view makes the other assertions only Inconclusive, which a
+        # search accepts if another example passes.
+        for peer in Cluster(facts.scenario).reporters:
+            yield sim.EventCount(event_kind=TRANSITION, peer=peer, min=1)
+
+
+class ScriptedProperty(MembershipProperty):
+    """A property that draws its faults as part of the scenario.
+
+    The shrinker can simplify those faults, but only into others that `_draw_faults` could draw.
+    """
+
+    _observed_settle_times: ClassVar[int] = 2
+    """How long the run lasts after its script: one settle time to recover, and one in which the views must stay right."""
+
+    @classmethod
+    def _find_mistake(cls) -> str | None:
+        if cls.faults.kinds:
+            return "remove `faults`; only `RandomFaults` and `NoFlap` let you choose them"
+        return super()._find_mistake()
+
+    @classmethod
+    def _configure(cls) -> None:
+        @st.composite
+        def scenarios(draw: st.DrawFn) -> sim.Scenario:
+            cluster = draw(cls._clusters())
+            script = Script(draw, cls.member, cluster)
+            cls._draw_faults(script)
+            end_ns = script.now_ns + cls._observed_settle_times * cls.member.settle_ns
+            return cls._lasting(replace(cluster, mutations=tuple(script.faults)), end_ns)
+
+        cls.scenarios = scenarios()
+
+    @classmethod
+    def _draw_faults(cls, script: Script) -> None:
+        """Add the faults of one scenario to `script`."""
+        raise NotImplementedError  # each subclass defines it

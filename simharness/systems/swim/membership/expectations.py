@@ -1,0 +1,173 @@
+"""Derive what a correct membership protocol must do from the faults of a run.
+
+A member's *view* is the state that it holds for each other member. The cluster is *settled* once no
+fault has been active for one settle time, and all views must then be right. An *episode* lasts from
+a fault in a settled cluster until the cluster is settled again. The start of the run is an episode too.
+
+In general nothing is claimed during an episode, because overlapping faults can mislead any failure
+detector. The exceptions are the ways in which an episode can begin:
+
+| the episode begins with | claim, until a fault of another sort |
+|---|---|
+| crashes and restarts | the other members stay Alive |
+| crashes | the survivors declare each crashed member Dead, and do not take it back |
+| the cut of one link | all members stay Alive, thanks to indirect probes |
+| a partition | the members of each side stay Alive |
+| cuts, losses and pauses that end within the tolerated outage | no member is declared Dead |
+
+The assertions are derived again whenever a rule adds a fault or the shrinker changes one, so they
+hold for correct code in every scenario that the shrinker tries. Each claim depends only on the faults
+before its end, because a run is checked while faults are still being added.
+"""
+
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+from simharness import Scenario, fault
+from simharness.extension import Assertion, Facts
+from simharness.simulator.scenario.fault_ends import leaves_fault_active
+from simharness.simulator.scenario.mutations import Cut
+from simharness.systems.swim.assertions import AllAliveAt, AllAliveThroughout, PeerDetectedDeadWithin
+from simharness.systems.swim.assertions.alive import NoneDeadThroughout
+from simharness.systems.swim.assertions.revival import PeerStaysDead
+from simharness.systems.swim.membership.member import Member
+
+_CRASHES_AND_RESTARTS: Final = (fault.PeerKill, fault.PeerResurrect, fault.Restart, fault.ProcessExit)
+_OUTAGES: Final = (Cut, fault.Heal, fault.LossBurst, fault.PeerPause)
+
+
+class _Episode(NamedTuple):
+    faults: Sequence[fault.Mutation]
+    """Its faults and repairs, in chronological order."""
+    settled_ns: int | None
+    """When the cluster is settled again, which may be after the run. None if a fault never ends."""
+    end_ns: int
+    """The last instant before the next episode, or the end of the run."""
+
+    def last_ns_with_only(self, count: int) -> int:
+        """Return the last instant at which only the first `count` faults have begun."""
+        if count < len(self.faults):
+            return self.faults[count].at_ns - 1
+        return self.end_ns if self.settled_ns is None else min(self.settled_ns, self.end_ns)
+
+
+def is_lossy(scenario: Scenario) -> bool:
+    """Return whether the links lose messages without any fault, so that a healthy member may be Suspect."""
+    link = scenario.default_link
+    return bool(link.loss_prob_ppm or link.dial_failure_prob_ppm)
+
+
+class Expectations:
+    """The claims about the views in one run."""
+
+    def __init__(self, member: Member, facts: Facts) -> None:
+        self._member = member
+        self._facts = facts
+        self._peers = facts.peers(None)
+        self._is_lossy = is_lossy(facts.scenario)
+
+    def assertions(self) -> Iterator[Assertion]:
+        """Yield the assertions of all episodes, in chronological order."""
+        start, *episodes = self._episodes()
+        if start.settled_ns is not None and start.settled_ns <= start.end_ns and not self._is_lossy:
+            yield AllAliveAt(at_ns=start.settled_ns, peers=self._peers)
+        yield from self._after_settling(start)
+
+        for episode in episodes:
+            yield from self._during_crashes(episode)
+            yield from self._deaths_are_detected(episode)
+            yield from self._during_cut(episode)
+            tolerated_until_ns = self._tolerated_until_ns(episode)
+            yield from _none_dead(self._peers, episode.faults[0].at_ns, tolerated_until_ns)
+            if self._member.dead_is_final and tolerated_until_ns != episode.settled_ns:
+                return  # members may rightly stay Dead from now on
+            yield from self._after_settling(episode)
+
+    def _episodes(self) -> Iterator[_Episode]:
+        """Split the faults into episodes. The first is the start of the run, and normally has no faults."""
+        mutations = [mutation for mutation in self._facts.mutations if not isinstance(mutation, fault.GiveCommand)]
+        faults: list[fault.Mutation] = []
+        settled_ns = self._member.settle_ns
+        for mutation in sorted(mutations, key=attrgetter("at_ns")):
+            if mutation.at_ns >= settled_ns and not leaves_fault_active(faults, self._facts.scenario):
+                yield _Episode(faults, settled_ns, mutation.at_ns - 1)
+                faults = []
+            faults.append(mutation)
+            settled_ns = max(settled_ns, mutation.over_ns() + self._member.settle_ns)
+        never_settles = leaves_fault_active(faults, self._facts.scenario)
+        yield _Episode(faults, None if never_settles else settled_ns, self._facts.end_ns)
+
+    def _after_settling(self, episode: _Episode) -> Iterator[Assertion]:
+        if episode.settled_ns is not None:
+            yield from self._stay_alive(self._peers, episode.settled_ns, episode.end_ns)
+
+    def _during_crashes(self, episode: _Episode) -> Iterator[Assertion]:
+        crashes = _leading(episode, _CRASHES_AND_RESTARTS)
+        if crashes:
+            until_ns = episode.last_ns_with_only(len(crashes))
+            yield from self._stay_alive(self._unaffected_by(crashes), crashes[0].at_ns, until_ns)
+
+    def _deaths_are_detected(self, episode: _Episode) -> Iterator[Assertion]:
+        """Claim strong completeness (SWIM, §2): every survivor detects every crash."""
+        kills = _leading(episode, fault.PeerKill)
+        survivors = self._unaffected_by(kills)
+        if not (kills and survivors):
+            return
+        # One settle time for each death: with Lifeguard, a member whose probes keep failing slows down.
+        deadline_ns = kills[-1].at_ns + len(kills) * self._member.settle_ns
+        until_ns = episode.last_ns_with_only(len(kills))
+        if deadline_ns > until_ns:
+            return
+        for kill in kills:
+            (peer,) = kill.peers_hit()
+            yield PeerDetectedDeadWithin(peer=peer, after_ns=kill.at_ns, within_ns=deadline_ns - kill.at_ns)
+            yield PeerStaysDead(
+                peer=peer,
+                observers=survivors,
+                window_start_ns=deadline_ns,
+                window_end_ns=until_ns,
+                # On lossy links, the peer may have refuted a suspicion just before it crashed.
+                no_revival_from_ns=None if self._is_lossy else kill.at_ns,
+            )
+
+    def _during_cut(self, episode: _Episode) -> Iterator[Assertion]:
+        cut = episode.faults[0]
+        if not isinstance(cut, fault.Partition | fault.OneWayCut):
+            return
+        until_ns = episode.last_ns_with_only(1)
+        if len(cut.peers_a) == len(cut.peers_b) == 1:
+            claim = _none_dead if self._member.suspects_first else self._stay_alive
+            yield from claim(self._peers, cut.at_ns, until_ns)
+        elif isinstance(cut, fault.Partition) and not self._unaffected_by([cut]):
+            yield from self._stay_alive(cut.peers_a, cut.at_ns, until_ns)
+            yield from self._stay_alive(cut.peers_b, cut.at_ns, until_ns)
+
+    def _tolerated_until_ns(self, episode: _Episode) -> int:
+        """Return the last instant at which the episode is still a tolerated outage, or a time before its start."""
+        limit_ns = episode.faults[0].at_ns + self._member.tolerated_outage_ns
+        outages = list(takewhile(lambda outage: outage.over_ns() <= limit_ns, _leading(episode, _OUTAGES)))
+        if leaves_fault_active(outages, self._facts.scenario):
+            return min(limit_ns, episode.last_ns_with_only(len(outages)))
+        return episode.last_ns_with_only(len(outages))
+
+    def _unaffected_by(self, faults: Sequence[fault.Mutation]) -> tuple[str, ...]:
+        affected = [peer for mutation in faults for peer in mutation.peers_hit()]
+        return tuple([peer for peer in self._peers if peer not in affected])
+
+    def _stay_alive(self, peers: tuple[str, ...], start_ns: int, end_ns: int) -> Iterator[Assertion]:
+        if self._is_lossy:
+            yield from _none_dead(peers, start_ns, end_ns)
+        elif len(peers) > 1 and start_ns < end_ns:
+            yield AllAliveThroughout(peers=peers, window_start_ns=start_ns, window_end_ns=end_ns)
+
+
+def _none_dead(peers: tuple[str, ...], start_ns: int, end_ns: int) -> Iterator[Assertion]:
+    if len(peers) > 1 and start_ns < end_ns:
+        yield NoneDeadThroughout(peers=peers, window_start_ns=start_ns, window_end_ns=end_ns)
+
+
+def _leading(episode: _Episode, classes: type | tuple[type, ...]) -> list[fault.Mutation]:
+    """Return the faults of an episode up to the first one that is not of these classes."""
+    return list(takewhile(lambda mutation: isinstance(mutation, classes), episode.faults))

@@ -1,0 +1,304 @@
+"""The membership properties.
+
+Most differ only in their faults, and share the claims of `expectations.py`. Those that judge
+something other than the views, or judge them differently, override `_expect`.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+import simharness as sim
+from simharness.extension import Assertion, Facts
+from simharness.search.faults.allowed import durations_up_to
+from simharness.systems.swim.assertions import ConvergenceAfter
+from simharness.systems.swim.assertions.accusations import NoNewAccusation
+from simharness.systems.swim.assertions.incarnation_rules import IncarnationRulesHold
+from simharness.systems.swim.assertions.load import LoadBounded
+from simharness.systems.swim.membership.base import MembershipProperty, ScriptedProperty
+from simharness.systems.swim.membership.expectations import is_lossy
+from simharness.systems.swim.membership.member import Member
+from simharness.systems.swim.membership.outages import LONG_PERCENTS, Script
+
+_DEFAULT_FAULTS: Final = sim.faults()
+_MAX_REPEATS: Final = 3
+"""Outages are repeated, because a member keeps state from earlier ones: timers, tombstones and incarnations."""
+
+
+class RandomFaults(MembershipProperty):
+    """Rules and the nemesis inject any faults into a cluster that has formed, and the cluster recovers.
+
+    The invariants are those of the other properties, wherever the faults allow a claim. Set `faults`
+    to choose the faults.
+    """
+
+    faults = _DEFAULT_FAULTS
+
+    @classmethod
+    def _configure(cls) -> None:
+        settle_ms = cls.member.settle_ms
+        if cls.faults.duration_ms is _DEFAULT_FAULTS.duration_ms:
+            cls.faults = replace(cls.faults, duration_ms=durations_up_to(2 * settle_ms))
+        cls.faults = cls.faults.starting_at(settle_ms + 1)
+        cls.max_duration_ms = 4 * settle_ms
+        cls.quiet_ms = 2 * settle_ms
+        cls.step_ms = st.sampled_from([settle_ms // divisor for divisor in (2, 4, 10, 100)])
+        cls.scenarios = cls._clusters().map(lambda cluster: cls._lasting(cluster, 4 * cls.member.settle_ns))
+
+    @classmethod
+    def _expect(cls, facts: Facts) -> Iterator[Assertion]:
+        yield from super()._expect(facts)
+        if not cls.member.dead_is_final:
+            yield from ConvergenceAfter.in_quiet_phase(within_ms=cls.member.settle_ms)(facts)
+
+
+class Healthy(ScriptedProperty):
+    """Without faults, the cluster forms and all members keep each other Alive."""
+
+    max_examples = 10
+    _observed_settle_times = 1
+
+    @classmethod
+    def _draw_faults(cls, script: Script) -> None:
+        """Add no faults."""
+
+
+class OneLinkCut(ScriptedProperty):
+    """All members stay Alive while the link between two of them is cut, because indirect probes bypass it.
+
+    With `Member.suspects_first`, the claim is only that no member is declared Dead.
+    """
+
+    @classmethod
+    def _draw_faults(cls, script: Script) -> None:
+        first, second, *_ = script.draw(st.permutations(script.peers))
+        script.wait_briefly()
+        script.cut([first], [second])
+
+
+class ShortOutage(ScriptedProperty):
+    """No member is declared Dead after one was cut off or paused for at most `Member.tolerated_outage_ms`."""
+
+    _observed_settle_times = 1
+
+    @classmethod
+    def _find_mistake(cls) -> str | None:
+        mistake = super()._find_mistake()
+        if mistake is None and cls.member.tolerated_outage_ms is None:
+            return "set `tolerated_outage_ms` of the member: the longest outage after which no member may be Dead"
+        return mistake
+
+    @classmethod
+    def _draw_faults(cls, script: Script) -> None:
+        peer = script.pick_peer()
+        for _ in range(script.draw(sim.ints(1, _MAX_REPEATS))):
+            script.wait_briefly()
+            length_ns = script.pick_length_ns((100, 100, 75, 50), cls.member.tolerated_outage_ns)
+            script.outage(peer, length_ns, [script.isolate, script.pause])
+            script.settle()
+
+
+class DeathIsDetected(ScriptedProperty):
+    """After a member crashes, all survivors declare it Dead, and keep each other Alive."""
+
+    @classmethod
+    def _draw_faults(cls, script: Script) -> None:
+        script.wait_briefly()
+        script.crash(script.pick_peer())
+
+
+class LastSurvivor(ScriptedProperty):
+    """After all members but one have crashed, the survivor declares each of them Dead without any help."""
+
+    max_examples = 10
+    _observed_settle_times = 1
+
+    @classmethod
+    def _draw_faults(cls, script: Script) -> None:
+        _, *victims = script.draw(st.permutations(script.peers))
+        for victim in victims:
+            script.wait_briefly()
+            script.crash(victim)
+        for _ in victims:
+            script.settle()
+
+
+class _RecoveryProperty(ScriptedProperty):
+    """A property in which members are declared Dead, and must be taken back."""
+
+    @classmethod
+    def why_not_applicable(cls, member: Member) -> str | None:
+        return "it needs members that come back, but `dead_is_final` is set" if member.dead_is_final else None
+
+
+class PartitionHeals(_RecoveryProperty):
+    """After a partition ends, all members hold each other Alive again."""
+
+    _observed_settle_times = 1
+
+    @classmethod
+    def _draw_faults(cls, script: Script) -> None:
+        shuffled = script.draw(st.permutations(script.peers))
+        minority = shuffled[: script.draw(sim.ints(1, len(shuffled) // 2))]
+        for _ in range(script.draw(sim.ints(1, _MAX_REPEATS))):
+            script.wait_briefly()
+            script.partition(minority, script.pick_length_ns(LONG_PERCENTS, cls.member.settle_ns))
+            script.settle()
+
+
+class RestartRejoins(_RecoveryProperty):
+    """After a member crashes and restarts with only its disk, all members hold each other Alive again."""
+
+    _observed_settle_times = 1
+
+    @classmethod
+    def _draw_faults(cls, script: Script) -> None:
+        peer = script.pick_peer()
+        for _ in range(script.draw(sim.ints(1, _MAX_REPEATS))):
+            script.wait_briefly()
+            script.restart(peer, script.pick_length_ns(LONG_PERCENTS, cls.member.settle_ns))
+            script.settle()
+
+
+class DeathAfterOutage(_RecoveryProperty):
+    """A member that has come back is monitored again, and monitors the others: later crashes are detected."""
+
+    max_examples = 10
+    _observed_settle_times = 1
+
+    @classmethod
+    def _draw_faults(cls, script: Script) -> None:
+        peer = script.pick_peer()
+        script.wait_briefly()
+        length_ns = script.pick_length_ns(LONG_PERCENTS, cls.member.settle_ns)
+        script.outage(peer, length_ns, [script.isolate, script.restart, script.pause])
+        script.settle()
+
+        script.wait_briefly()
+        victims = script.draw(st.sampled_from([(peer,), script.others([peer])]))
+        for victim in victims:
+            script.crash(victim)
+        for _ in victims:
+            script.settle()
+
+
+class NoFlap(MembershipProperty):
+    """Once random faults have ended and the cluster has settled, members stop accusing each other.
+
+    Unlike in `RandomFaults`, the faults also hit the members while they join. The cluster therefore
+    need not be complete afterwards. Set `faults` to choose the faults.
+    """
+
+    faults = _DEFAULT_FAULTS
+
+    @classmethod
+    def _configure(cls) -> None:
+        cls.max_duration_ms = 2 * cls.member.settle_ms
+        cls.quiet_ms = 2 * cls.member.settle_ms
+        cls.scenarios = cls._clusters().map(lambda cluster: cls._lasting(cluster, 2 * cls.member.settle_ns))
+
+    @classmethod
+    def _expect(cls, facts: Facts) -> Iterator[Assertion]:
+        if facts.quiet_from_ns is not None:
+            start_ns = facts.quiet_from_ns + cls.member.settle_ns
+            yield NoNewAccusation(
+                peers=facts.peers(None),
+                window_start_ns=start_ns,
+                window_end_ns=start_ns + cls.member.settle_ns,
+                allows_suspect=is_lossy(facts.scenario),
+            )
+
+
+class TrafficIsBounded(ScriptedProperty):
+    """Outages cause only a bounded number of messages, and the traffic then returns to its idle level.
+
+    The idle level is measured in the same run, before the outages.
+    """
+
+    max_examples = 10
+    _OUTAGE_FACTOR: Final = 20
+    """A failed probe with three helpers takes 7 times the messages of a successful one. Separate gossip adds more."""
+    _SETTLED_FACTOR: Final = 2
+    """An exchange that recurs within the settle time can fall twice as often into one settle time as into another."""
+
+    @classmethod
+    def _draw_faults(cls, script: Script) -> None:
+        script.settle()  # the idle level
+        end_ns = script.now_ns + 2 * cls.member.settle_ns
+        while script.now_ns < end_ns:
+            script.wait_briefly()
+            length_ns = script.pick_length_ns((20, 50, 10), cls.member.settle_ns)
+            script.outage(script.pick_peer(), length_ns, [script.isolate, script.restart, script.pause])
+            script.now_ns += length_ns
+
+    @classmethod
+    def _expect(cls, facts: Facts) -> Iterator[Assertion]:
+        settle_ns = cls.member.settle_ns
+        end_ns = facts.scenario.duration_ns
+        during_outages = LoadBounded(
+            idle_from_ns=settle_ns,
+            period_ns=settle_ns,
+            window_start_ns=2 * settle_ns,
+            window_end_ns=end_ns,
+            max_messages_factor=cls._OUTAGE_FACTOR,
+        )
+        yield during_outages
+        yield replace(
+            during_outages,
+            window_start_ns=end_ns - settle_ns,
+            max_messages_factor=cls._SETTLED_FACTOR,
+            max_bytes_factor=cls._SETTLED_FACTOR,
+        )
+
+
+class GossipFlap(ScriptedProperty):
+    """On slow and lossy links, a member refutes each accusation at most once (the specification's layer B).
+
+    Many probes fail there, so suspicions are legitimate, and old rumours keep arriving. The members
+    must record `SwimIncarnationBumped`.
+    """
+
+    max_examples = 10
+    _observed_settle_times = 0
+
+    @classmethod
+    def _draw_faults(cls, script: Script) -> None:
+        script.wait_briefly()
+        # The probe timeout is unknown, so the delays span its usual range.
+        delay_ns = cls.member.settle_ns // script.draw(st.sampled_from((100, 50, 200, 25)))
+        loss_ppm = script.draw(st.sampled_from((300_000, 100_000, 20_000)))
+        script.degrade_links(delay_ns=delay_ns, loss_ppm=loss_ppm, length_ns=2 * cls.member.settle_ns)
+
+    @classmethod
+    def _expect(cls, facts: Facts) -> Iterator[Assertion]:
+        # A member may raise its incarnation for other reasons while it joins.
+        yield IncarnationRulesHold(window_start_ns=cls.member.settle_ns, window_end_ns=facts.scenario.duration_ns)
+
+
+class NoHeadOfLineBlocking(ScriptedProperty):
+    """Gossip does not hold up probes at the relay `Member.via` (the specification's layer A).
+
+    A member of the largest cluster restarts, which causes much gossip. The others must stay Alive.
+    """
+
+    max_examples = 10
+
+    @classmethod
+    def why_not_applicable(cls, member: Member) -> str | None:
+        """Require a relay.
+
+        :meta private:
+        """
+        return "it needs a relay; set `via` of the member" if member.via is None else None
+
+    @classmethod
+    def _clusters(cls) -> st.SearchStrategy[sim.Scenario]:
+        member = cls.member
+        return sim.meshes(member.kind, peers=member.max_peers, config=member.config, link=member.link, via=member.via)
+
+    @classmethod
+    def _draw_faults(cls, script: Script) -> None:
+        script.wait_briefly()
+        script.restart(script.pick_peer(), script.pick_length_ns((10, 50, 1), cls.member.settle_ns))

@@ -1,0 +1,99 @@
+"""Draw the faults of the membership properties.
+
+An *outage* is a fault of one member together with its repair. In each tuple of choices, the first
+value is the one that the first example takes, and that a failure shrinks towards.
+"""
+
+from collections.abc import Callable, Sequence
+from itertools import permutations
+from typing import Final
+
+from hypothesis import strategies as st
+
+import simharness as sim
+from simharness import fault
+from simharness.scenario import LinkRef
+from simharness.systems.swim.membership.member import Member
+
+LONG_PERCENTS: Final = (100, 50, 30, 20, 10, 1)
+"""Outage lengths, relative to the settle time. The longest is first, so that every search has members declared Dead."""
+
+
+class Script:
+    """The faults of one scenario, as they are being drawn.
+
+    It begins in a settled cluster. Each method adds its faults at `now_ns`. A method that also adds the
+    repair moves `now_ns` to that repair.
+    """
+
+    def __init__(self, draw: st.DrawFn, member: Member, cluster: sim.Scenario) -> None:
+        self.draw = draw
+        self.member = member
+        self.peers = cluster.host_ids
+        self._cluster = cluster
+        self.faults: list[fault.Mutation] = []
+        self.now_ns = member.settle_ns
+
+    def pick_peer(self) -> str:
+        """Draw a member."""
+        return self.draw(st.sampled_from(self.peers))
+
+    def others(self, peers: Sequence[str]) -> tuple[str, ...]:
+        """Return all members except `peers`."""
+        return tuple([peer for peer in self.peers if peer not in peers])
+
+    def pick_length_ns(self, percents: Sequence[int], whole_ns: int) -> int:
+        """Draw one of these percentages of `whole_ns`."""
+        return whole_ns * self.draw(st.sampled_from(percents)) // 100
+
+    def wait_briefly(self) -> None:
+        """Let up to a quarter of the settle time pass, which moves the next fault relative to the members' timers."""
+        self.now_ns += self.draw(sim.ints(1, self.member.settle_ms // 4)) * sim.NS_PER_MS
+
+    def settle(self) -> None:
+        """Let one settle time pass."""
+        self.now_ns += self.member.settle_ns
+
+    def crash(self, peer: str) -> None:
+        """Kill a member."""
+        self.faults.append(fault.PeerKill(at_ns=self.now_ns, peer=peer))
+
+    def cut(self, near: Sequence[str], far: Sequence[str]) -> None:
+        """Cut the network between two groups: in both directions, outwards or inwards."""
+        both_ways = fault.Partition(at_ns=self.now_ns, peers_a=tuple(near), peers_b=tuple(far))
+        outwards = fault.OneWayCut(at_ns=self.now_ns, peers_a=tuple(near), peers_b=tuple(far))
+        inwards = fault.OneWayCut(at_ns=self.now_ns, peers_a=tuple(far), peers_b=tuple(near))
+        self.faults.append(self.draw(st.sampled_from((both_ways, both_ways, outwards, inwards))))
+
+    def partition(self, minority: Sequence[str], length_ns: int) -> None:
+        """Cut some members off from all others, and heal the cut."""
+        self.cut(minority, self.others(minority))
+        self.now_ns += length_ns
+        self.faults.append(fault.Heal(at_ns=self.now_ns))
+
+    def isolate(self, peer: str, length_ns: int) -> None:
+        """Cut one member off from all others, and heal the cut."""
+        self.partition([peer], length_ns)
+
+    def pause(self, peer: str, length_ns: int) -> None:
+        """Freeze a member. Its timers expire before it reads the messages that wait, as in Lifeguard's slow member."""
+        self.faults.append(fault.PeerPause(at_ns=self.now_ns, peer=peer, duration_ns=length_ns))
+        self.now_ns += length_ns
+
+    def restart(self, peer: str, length_ns: int) -> None:
+        """Kill a member, and start it again with only its disk."""
+        self.crash(peer)
+        self.now_ns += length_ns
+        self.faults.append(fault.PeerResurrect(at_ns=self.now_ns, peer=peer))
+
+    def outage(self, peer: str, length_ns: int, ways: Sequence[Callable[[str, int], None]]) -> None:
+        """Take a member out in one of these ways, such as `self.pause`."""
+        ways[self.draw(sim.ints(0, len(ways) - 1))](peer, length_ns)
+
+    def degrade_links(self, *, delay_ns: int, loss_ppm: int, length_ns: int) -> None:
+        """Make all links slow and lossy for a while."""
+        pairs = [(link.source, link.target) for link in self._cluster.links] or permutations(self.peers, 2)
+        links = tuple([LinkRef(source=source, target=target) for source, target in pairs])
+        self.faults.append(fault.RelayBuffer(at_ns=self.now_ns, links=links, floor_ns=delay_ns, duration_ns=length_ns))
+        self.faults.append(fault.LossBurst(at_ns=self.now_ns, links=links, prob_ppm=loss_ppm, duration_ns=length_ns))
+        self.now_ns += length_ns
