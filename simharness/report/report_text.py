@@ -3,7 +3,8 @@
 Between its headline and its ending, a report has up to four sections: the evidence (such as a
 traceback), the steps, the faults, and the history of what led to the failure. A trial, which is a run
 of `check_consistency`, has its own `TrialReport` in place of the last three, and opens with its cause.
-For a cluster or a failed history, the sections of `cluster.py` replace the faults.
+For a cluster or a failed history, the sections of `cluster.py` replace the faults. If the steps of a
+property do not fit the screen, a list of its faults stands in for them.
 
 Truncating the full report would lose the history, which shows the cause. So the brief report gives
 each section an equal share of the screen, and a section that needs less leaves the rest to the others.
@@ -23,11 +24,13 @@ from simharness.report.story.failure_history import (
 )
 from simharness.report.story.short_text import COLUMNS, clipped, cut, height, short_tracebacks, without_library_frames
 from simharness.report.story.trial_report import TrialReport
+from simharness.search.example.step import CHECK, TEARDOWN
 from simharness.search.failure_text import brief_ending, describe, explanation
 from simharness.search.failures import Failure
 from simharness.search.findings.diagnosis import cause_of
 from simharness.search.findings.trial_log import TrialLog
 from simharness.search.session_options import Session
+from simharness.simulator.checks.claims import RULES_HOLD
 from simharness.simulator.scenario.scenario import trial_of
 from simharness.support.safe_repr import without_controls
 
@@ -36,6 +39,7 @@ ROWS: Final = 32
 _MIN_SHARE: Final = 5
 """A section may always take this many rows, even if the report then exceeds `ROWS`."""
 _CAUSES: Final = "what led to it:"
+_FAULTS_IN_ORDER: Final = "faults, in order (the full report has all steps as code)"
 
 
 def full_report(
@@ -63,13 +67,28 @@ def brief_report(failure: Failure, session: Session, history: History | None, *,
         opening = trial.cause_lines(is_brief=True) + opening
         body = _fit_trial(evidence, trial, ROWS - height(opening + ending))
     else:
-        sections = [without_library_frames(evidence), steps, _faults(failure, history, is_brief=True)]
+        room = ROWS - height(opening + ending)
+        evidence = without_library_frames(evidence)
         cluster = _cluster_sections(history)
         causes = _causes(failure, history)
+        share = _largest_share([height(evidence), height(steps), height(_brief_history(causes))], room)
+        if history is not None and history.faults and not cluster and height(steps) > share:
+            # Clipping the steps would hide faults, which take less room as a list.
+            cluster = [Section(_FAULTS_IN_ORDER, history.faults)]
+            if not _calls_rules(failure):
+                steps = []
+        sections = [evidence, steps, _faults(failure, history, is_brief=True)]
         if cluster:  # the screen has no room to list the faults twice
             causes = causes._replace(rows=[row for row in causes.rows if row.style != "fault"])
-        body = _fit_sections(sections, cluster, causes, ROWS - height(opening + ending))
+        body = _fit_sections(sections, cluster, causes, room)
     return without_controls("\n".join([*opening, *body, *ending]))
+
+
+def _calls_rules(failure: Failure) -> bool:
+    """Return whether the steps include calls of the user's rules, besides faults and waits."""
+    if failure.replayed is None:
+        return failure.kind == RULES_HOLD
+    return any(step.rule not in (CHECK, TEARDOWN) for step in failure.replayed.steps)
 
 
 def _fit_trial(evidence: Sequence[str], trial: TrialReport, room: int) -> list[str]:

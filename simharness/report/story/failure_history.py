@@ -65,6 +65,8 @@ class History(NamedTuple):
     """Replaces the rows if the run belongs to `check_consistency`, which has its own report."""
     sections: Sequence[Section] = ()
     """For a cluster or a failed history: the faults, the leaders and the log lines. They precede the rows."""
+    faults: Sequence[HistoryRow] = ()
+    """Every fault up to the failure, in chronological order. `rows` has only the nearest ones."""
 
     @property
     def note(self) -> str:

@@ -98,7 +98,8 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
     named_rows = [_rename_peers(row, names) for row in sorted(rows)]
     total_count = len(requests) + _count_records(timeline, failed_ns)
     listed_count = sum(row.records for row in named_rows if row.at_ns <= failed_ns)
-    return History(named_rows, left_out=max(total_count - listed_count, 0), sections=sections)
+    left_out = max(total_count - listed_count, 0)
+    return History(named_rows, left_out, sections=sections, faults=_all_fault_rows(timeline, failed_ns))
 
 
 def _causal_rows(
@@ -349,6 +350,16 @@ def _fault_rows(run: RunReport, failed_ns: int) -> Iterator[HistoryRow]:
     for fault in faults[:_MAX_FAULTS]:
         text = f"{fault.label}{_crash_point_suffix(run, fault)}, until {seconds(fault.end_ns)}"
         yield HistoryRow(fault.start_ns, _FAULT_ORDER, fault.peer or "network", text, "fault")
+
+
+def _all_fault_rows(timeline: Timeline, failed_ns: int) -> list[HistoryRow]:
+    rows = []
+    for index, fault in enumerate(timeline.faults):
+        if fault.start_ns <= failed_ns:
+            text = fault.label if fault.is_instant else f"{fault.label}, until {seconds(fault.end_ns)}"
+            rank = distance_ns(failed_ns, fault.start_ns, fault.end_ns)
+            rows.append(HistoryRow(fault.start_ns, index, fault.peer or "network", text, "fault", rank=rank))
+    return rows
 
 
 def _fault_effect_rows(run: RunReport, failed_ns: int) -> Iterator[HistoryRow]:
