@@ -13,6 +13,8 @@ from simharness.extension import Assertion
 from simharness.report.html.run_page import history_of
 from simharness.report.story.failure_history import history_lines, most_relevant
 from simharness.report.story.run_report import record_run
+from simharness.report.story.timeline import Timeline
+from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.plugins.registry import KINDS
 from simharness.systems.swim.assertions import (
     AllAliveAt,
@@ -23,6 +25,7 @@ from simharness.systems.swim.assertions import (
 )
 from tests.processes.executable.support import needs, scenario_of
 from tests.processes.running import S
+from tests.systems.swim import paper_swim
 
 PEERS = ("a", "b", "c")
 KILL = sim.fault.PeerKill(at_ns=2 * S, peer="a")
@@ -82,11 +85,11 @@ def processes(runtime: str, function: str, **config: Any) -> sim.Scenario:
     return scenario_of(dict.fromkeys(PEERS, config))
 
 
-def story(cluster: sim.Scenario, faults: Sequence[Any], assertion: Assertion) -> list[str]:
+def story(cluster: sim.Scenario, faults: Sequence[Any], assertion: Assertion, room: int = 14) -> list[str]:
     """Return the rows of the short report."""
     scenario = replace(cluster, mutations=tuple(faults), assertions=(assertion,), duration_ns=16 * S)
     run, _ = record_run(scenario, KINDS, "")
-    history = most_relevant(history_of(run, KINDS), room=14)
+    history = most_relevant(history_of(run, KINDS), room)
     return [" ".join(line.split()) for line in history_lines(history, is_brief=True)]
 
 
@@ -152,3 +155,37 @@ def test_the_packets_of_processes_are_listed(runtime: str, transport: str, fault
     rows = story(processes(runtime, transport), faults, ALL_ALIVE)
     assert has_row(rows, rf"[89]\.\d+ s a to [bc]: {transport} arrived: type=heartbeat from=a")
     assert has_row(rows, rf"[89]\.\d+ s [bc] to a: {transport} arrived: type=heartbeat")
+
+
+class DropsNewsOfTheDead(paper_swim.Swim):
+    def apply(self, peer: str, state: str, incarnation: int) -> None:
+        if peer not in self.members("Dead"):
+            super().apply(peer, state, incarnation)
+
+
+DROPS_NEWS = sim.JsonKind(f"{__name__}:DROPS_NEWS", DropsNewsOfTheDead)
+
+
+def test_the_ignored_refutation_fits_a_short_report() -> None:
+    faults = (KILL, sim.fault.PeerResurrect(at_ns=12 * S, peer="a"))
+    rows = story(nodes(DROPS_NEWS), faults, AllAliveAt(at_ns=16 * S, peers=PEERS), room=9)
+    assert has_row(rows, r"12\.\d+ s a to [bc]: sync arrived")
+    assert '["a","Alive",1]' in "".join(rows)
+
+
+def test_a_false_suspicion_is_told_without_the_start_and_later_losses() -> None:
+    cut = sim.fault.Partition(at_ns=8 * S, peers_a=("a",), peers_b=("b",))
+    stay_alive = AllAliveThroughout(window_start_ns=8 * S, window_end_ns=16 * S, peers=PEERS)
+    rows = story(nodes(paper_swim.variant("helper_drops_seq")), [cut], stay_alive)
+    assert sum("SwimIncarnationBumped to=0" in row for row in rows) <= 1
+    *_, last_row, _note = rows
+    assert "to=Suspect" in last_row
+
+
+def test_the_message_that_caused_the_evidence_ranks_first() -> None:
+    first_bump = sim.EventCount(event_kind="SwimIncarnationBumped", peer="a", max=1)
+    scenario = replace(nodes(paper_swim.variant("correct")), mutations=PARTITION, assertions=(first_bump,))
+    run, _ = record_run(scenario, KINDS, "")
+    bump, rumour, *_ = Timeline(run).influences
+    assert isinstance(rumour.record, Message)
+    assert (rumour.record.target, rumour.at_ns) == ("a", bump.at_ns)

@@ -36,7 +36,7 @@ from simharness.report.story.record_text import (
     is_command,
     tag_of,
 )
-from simharness.report.story.recovery import recovery_rows, start_of
+from simharness.report.story.recovery import CONTEXT_RANK, recovery_rows, start_of
 from simharness.report.story.request_rows import request_rows
 from simharness.report.story.requests import MIN_REPEATS
 from simharness.report.story.run_report import MESSAGE_EVENTS, NOT_IN_TRACE, FailedCheck, RunReport
@@ -83,16 +83,16 @@ def failure_history(timeline: Timeline, samples: SampledStates, failure: FailedC
     failed_ns = run.end_ns if failure.at_ns is None else failure.at_ns
     requests = [request for request in requests_of(run.messages) if request.sent_at_ns <= failed_ns]
 
+    fault_rows = [*_fault_rows(run, failed_ns), *_fault_effect_rows(run, failed_ns), *_restart_rows(samples, failed_ns)]
     if failure.missed_update is not None:
         rows = _missed_update_rows(timeline, failure, failure.missed_update, failed_ns)
+        rows.update(row._replace(rank=CONTEXT_RANK) for row in fault_rows)
     else:
         rows = _causal_rows(timeline, failure, requests, failed_ns, has_sections=bool(sections))
+        rows.update(fault_rows)
     if failure.is_overload:
         rows.update(flood_rows(timeline, failed_ns))
     rows.update(_half_open_rows(run, failed_ns))
-    rows.update(_fault_rows(run, failed_ns))
-    rows.update(_fault_effect_rows(run, failed_ns))
-    rows.update(_restart_rows(samples, failed_ns))
 
     names = peer_names(run.trace.scenario)
     named_rows = [_rename_peers(row, names) for row in sorted(rows)]
@@ -142,7 +142,8 @@ def _missed_update_rows(
             rows.append(_influence_row(timeline, influence)._replace(rank=rank))
     if failure.note:
         after_all_events = len(timeline.run.trace.events)
-        rows.append(HistoryRow(failed_ns, after_all_events, missed.observer, failure.note, "broken", records=0))
+        last_row = HistoryRow(failed_ns, after_all_events, missed.observer, failure.note, "broken", records=0)
+        rows.append(last_row._replace(rank=CONTEXT_RANK))
     first_of_each: dict[tuple[int, str, str], HistoryRow] = {}  # a record may be in several of these groups
     for row in rows:
         first_of_each.setdefault((row.at_ns, row.where, row.text), row)
@@ -332,6 +333,8 @@ def _lost_rows(timeline: Timeline, failure: FailedCheck, failed_ns: int) -> Iter
     lost = [message for message in timeline.messages if message.lost and _is_plain_message(message)]
     if peers:
         lost = [message for message in lost if message.source in peers or message.target in peers]
+    if any(event.number != NOT_IN_TRACE for event in failure.first_evidence):  # later losses did not cause this event
+        lost = [message for message in lost if message.sent_at_ns <= failed_ns]
     lost.sort(key=lambda message: distance_ns(failed_ns, message.sent_at_ns, message.ended_at_ns))
     for message in lost[:_MAX_LOST]:
         text = f"{tag_of(message)} lost, {message.lost.replace('_', ' ')}: {content_of(message, timeline.members)}"

@@ -13,6 +13,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
+from simharness.report.story.fault_spans import faults_of
 from simharness.report.story.record_text import content_of, describe_event, ends_of, tag_of
 from simharness.report.story.run_report import MESSAGE_EVENTS, RunReport, calls_before
 from simharness.search.program_report import is_routine
@@ -48,14 +49,16 @@ class Influence(NamedTuple):
 def rank_influences(run: RunReport, messages: Sequence[Message], events: Sequence[Event]) -> list[Influence]:
     """Return the records in the causal past of the first failure, the most important first.
 
-    The evidence comes first, then requests that write or fail, rare events, and a few records with
-    a decreasing number. Ties keep the order of `_interleave_latest_first`.
+    The evidence comes first, then requests that write or fail, the messages on whose arrival the evidence
+    was recorded, rare events, and a few records with a decreasing number. Ties keep the order of `_interleave_latest_first`.
     """
     members = [peer.id for peer in run.trace.scenario.peers]
     influences = _interleave_latest_first(_group_similar(_causal_past(run, messages, events), members))
     cited = [] if run.first_failure is None else run.first_failure.first_evidence
     decreasing = [influence for influence in influences if influence.decreases][:_MAX_DECREASES]
-    rare = _rare_events([influence for influence in influences if influence.record not in cited])
+    first_fault_ns = min((fault.start_ns for fault in faults_of(run.trace, run.end_ns)), default=0)
+    rare = _rare_events([influence for influence in influences if influence.record not in cited], first_fault_ns)
+    cited_calls = {run.call_of[event.number] for event in cited if event.number in run.call_of}
     has_requests = bool(requests_of(messages))
 
     def sort_key(influence: Influence) -> tuple[bool, ...]:  # False sorts first
@@ -63,6 +66,7 @@ def rank_influences(run: RunReport, messages: Sequence[Message], events: Sequenc
             influence.record not in cited,
             not _changes_or_fails(influence.record),
             has_requests and _is_routine(influence.record),  # routine output mostly repeats the requests
+            not (isinstance(influence.record, Message) and influence.record.received_by in cited_calls),
             influence not in rare,
             influence not in decreasing,
         )
@@ -119,17 +123,26 @@ def _is_routine(record: Event | Message) -> bool:
     return isinstance(record, Event) and is_routine(record.event)
 
 
-def _rare_events(ranked: Sequence[Influence]) -> list[Influence]:
-    """Return a few events of each rare kind, such as elections. The kinds take turns, the rarest first."""
+def _rare_events(ranked: Sequence[Influence], first_fault_ns: int) -> list[Influence]:
+    """Return a few events of each rare kind, such as elections. The kinds take turns, the rarest first.
+
+    Only one event of a kind may precede the first fault. Otherwise the start of the peers would fill the report.
+    """
     kinds: dict[str, list[Influence]] = {}
     for influence in ranked:
         if isinstance(influence.record, Event):
             kinds.setdefault(influence.record.kind, []).append(influence)
     rare = [group for group in sorted(kinds.values(), key=len) if len(group) * 100 <= len(ranked) * _RARE_PERCENT]
+    rare = [_without_repeats_before(group, first_fault_ns) for group in rare]
     events: list[Influence] = []
     for index in range(_MAX_RARE_OF_A_KIND):
         events.extend(group[index] for group in rare if index < len(group))
     return events[:_MAX_RARE]
+
+
+def _without_repeats_before(ranked: Sequence[Influence], at_ns: int) -> list[Influence]:
+    earlier = [influence for influence in ranked if influence.at_ns < at_ns]
+    return [influence for influence in ranked if influence.at_ns >= at_ns] + earlier[:1]
 
 
 def _causal_past(run: RunReport, messages: Sequence[Message], events: Sequence[Event]) -> Iterator[Event | Message]:

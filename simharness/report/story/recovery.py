@@ -21,6 +21,8 @@ _MAX_MESSAGES: Final = 6
 """How many of the first messages are listed, in each direction."""
 _MAX_EVENTS_OF_A_KIND: Final = 2
 _MAX_EVENTS: Final = 6
+CONTEXT_RANK: Final = 4
+"""The rank of a row that repeats other parts of the report. The first three messages in each direction precede it."""
 _ARRIVAL_ORDER: Final = -1
 _START_ORDER: Final = -2
 
@@ -61,7 +63,8 @@ def recovery_rows(timeline: Timeline, missed: MissedUpdate, start: Start, failed
         for rank, message in enumerate(messages[:_MAX_MESSAGES], 1):
             yield _message_row(timeline, message, failed_ns)._replace(rank=rank)
         summary = _summarise(messages, from_ns, failed_ns)
-        yield HistoryRow(failed_ns, _ARRIVAL_ORDER, f"{source} to {target}", summary, "warning", records=0)
+        rank = CONTEXT_RANK if messages else 0
+        yield HistoryRow(failed_ns, _ARRIVAL_ORDER, f"{source} to {target}", summary, "warning", records=0, rank=rank)
     yield from _event_rows(timeline, missed, from_ns, failed_ns)
 
 
@@ -111,6 +114,6 @@ def _event_rows(timeline: Timeline, missed: MissedUpdate, from_ns: int, failed_n
             groups.setdefault((event.host, event.kind), []).append(row)
     rows: list[HistoryRow] = []
     for group in groups.values():
-        # The ranks begin at 2, because the first message in each direction matters more.
-        rows += [row._replace(rank=rank) for rank, row in enumerate(group[:_MAX_EVENTS_OF_A_KIND], 2)]
+        # The ranks begin at 3, because the first two messages in each direction matter more.
+        rows += [row._replace(rank=rank) for rank, row in enumerate(group[:_MAX_EVENTS_OF_A_KIND], 3)]
     return sorted(rows, key=lambda row: (row.rank, row.at_ns))[:_MAX_EVENTS]
