@@ -184,8 +184,9 @@ def test_a_false_suspicion_is_told_without_the_start_and_later_losses() -> None:
 
 def test_the_message_that_caused_the_evidence_ranks_first() -> None:
     first_bump = sim.EventCount(event_kind="SwimIncarnationBumped", peer="a", max=1)
-    scenario = replace(nodes(paper_swim.variant("correct")), mutations=PARTITION, assertions=(first_bump,))
-    run, _ = record_run(scenario, KINDS, "")
+    faults = tuple(replace(fault, at_ns=fault.at_ns + 20 * S) for fault in PARTITION)  # so that transitions are rare
+    scenario = replace(nodes(paper_swim.variant("correct")), mutations=faults, assertions=(first_bump,))
+    run, _ = record_run(replace(scenario, duration_ns=32 * S), KINDS, "")
     bump, rumour, *_ = Timeline(run).influences
     assert isinstance(rumour.record, Message)
     assert (rumour.record.target, rumour.at_ns) == ("a", bump.at_ns)
