@@ -49,7 +49,7 @@ class Influence(NamedTuple):
 def rank_influences(run: RunReport, messages: Sequence[Message], events: Sequence[Event]) -> list[Influence]:
     """Return the records in the causal past of the first failure, the most important first.
 
-    The evidence comes first, then requests that write or fail, the messages on whose arrival the evidence
+    The evidence comes first, then requests that write or fail, the message on whose arrival the last evidence
     was recorded, rare events, and a few records with a decreasing number. Ties keep the order of `_interleave_latest_first`.
     """
     members = [peer.id for peer in run.trace.scenario.peers]
@@ -58,7 +58,7 @@ def rank_influences(run: RunReport, messages: Sequence[Message], events: Sequenc
     decreasing = [influence for influence in influences if influence.decreases][:_MAX_DECREASES]
     first_fault_ns = min((fault.start_ns for fault in faults_of(run.trace, run.end_ns)), default=0)
     rare = _rare_events([influence for influence in influences if influence.record not in cited], first_fault_ns)
-    cited_calls = {run.call_of[event.number] for event in cited if event.number in run.call_of}
+    failing_calls = {run.call_of[event.number] for event in cited[-1:] if event.number in run.call_of}
     has_requests = bool(requests_of(messages))
 
     def sort_key(influence: Influence) -> tuple[bool, ...]:  # False sorts first
@@ -66,7 +66,7 @@ def rank_influences(run: RunReport, messages: Sequence[Message], events: Sequenc
             influence.record not in cited,
             not _changes_or_fails(influence.record),
             has_requests and _is_routine(influence.record),  # routine output mostly repeats the requests
-            not (isinstance(influence.record, Message) and influence.record.received_by in cited_calls),
+            not (isinstance(influence.record, Message) and influence.record.received_by in failing_calls),
             influence not in rare,
             influence not in decreasing,
         )

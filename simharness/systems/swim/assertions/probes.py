@@ -84,8 +84,9 @@ class _WhileProbesOk(SafetyAssertion, frozen=True, kw_only=True):
 
 class NoFlapWhileProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_flap_while_probes_ok"):
     """No observer moves `peer` from Suspect to Alive and back to Suspect while probes succeed both ways.
-    This assumes members that distrust rumours: in a textbook SWIM, an adopted rumour is a legitimate cause.
+    This assumes that members distrust rumours.
 
+    In a textbook SWIM, an adopted rumour is a legitimate cause, which this assertion still fails.
     Only the probes between the two suspicions count. Inconclusive if no probe to or from `peer` completes in the window.
     In a protocol without a Suspect state, Dead takes its place.
 
@@ -104,8 +105,9 @@ class NoFlapWhileProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_fla
 
 class NoDeadWhenProbesOk(_WhileProbesOk, frozen=True, kw_only=True, tag="no_dead_when_probes_ok"):
     """No observer declares `peer` Dead while probes succeed both ways.
-    This assumes members that distrust rumours: in a textbook SWIM, an adopted rumour is a legitimate cause.
+    This assumes that members distrust rumours.
 
+    In a textbook SWIM, an adopted rumour is a legitimate cause, which this assertion still fails.
     Only the probes within one suspicion timeout before the declaration count. Inconclusive if no
     probe to or from `peer` completes in the window.
 
