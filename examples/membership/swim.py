@@ -63,14 +63,17 @@ class Swim(sim.Node):
         known_incarnation, known_state = self.view[peer]
         if (incarnation, RANK[state]) <= (known_incarnation, RANK[known_state]):
             return
-        if peer == self.id:
-            self.set_state(peer, incarnation + 1, "Alive")  # refute the rumour
-        else:
+        if peer != self.id:
             self.set_state(peer, incarnation, state)
+        else:
+            self.set_state(peer, incarnation + 1, "Alive")  # refute the rumour
 
     def set_state(self, peer, incarnation, state):
         self.view[peer] = (incarnation, state)
-        self.record("SwimTransition", peer=peer, to=state)
+        if peer == self.id:
+            self.record("SwimIncarnationBumped", to=incarnation)
+        else:
+            self.record("SwimTransition", peer=peer, to=state, incarnation=incarnation)
         if state == "Suspect":
             self.after(SUSPICION_TIMEOUT_NS, self.declare_dead, peer, incarnation)
 

@@ -226,12 +226,11 @@ class TrafficIsBounded(ScriptedProperty):
     @classmethod
     def _draw_faults(cls, script: Script) -> None:
         script.settle()  # the idle level
-        end_ns = script.now_ns + 2 * cls.member.settle_ns
+        end_ns = script.now_ns + 3 * cls.member.settle_ns
         while script.now_ns < end_ns:
             script.wait_briefly()
-            length_ns = script.pick_length_ns((20, 50, 10), cls.member.settle_ns)
+            length_ns = script.pick_length_ns((20, 10, 50, 20), cls.member.settle_ns)
             script.outage(script.pick_peer(), length_ns, [script.isolate, script.restart, script.pause])
-            script.now_ns += length_ns
 
     @classmethod
     def _expect(cls, facts: Facts) -> Iterator[Assertion]:

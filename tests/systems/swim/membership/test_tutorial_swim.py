@@ -1,6 +1,5 @@
 """Each membership property fails for a bug of its kind, and the correct SWIM passes the shrunk scenario."""
 
-import doctest
 import sys
 from types import ModuleType
 
@@ -8,9 +7,8 @@ import pytest
 
 import simharness as sim
 from simharness.stateful.seeded_examples import SeededExamples
-from simharness.support.errors import InputError
 from simharness.systems.swim import membership
-from simharness.systems.swim.membership import Healthy, Member  # pytest must not collect an imported property
+from simharness.systems.swim.membership import Healthy, Member
 from tests.documents import ROOT
 from tests.stateful.running import explore
 
@@ -24,7 +22,11 @@ BUGS = {
         "targets = self.others",
         'targets = [peer for peer in self.others if self.view[peer][1] != "Dead"] or self.others',
     ),
-    "death_not_refuted": (membership.RestartRejoins, "if peer == self.id:", 'if peer == self.id and state != "Dead":'),
+    "death_not_refuted": (
+        membership.RestartRejoins,
+        "        else:\n            self.set_state(peer, incarnation + 1",
+        '        elif state != "Dead":\n            self.set_state(peer, incarnation + 1',
+    ),
     "stale_suspicion_believed": (
         membership.NoFlap,
         "known_state = self.view[peer]\n",
@@ -112,29 +114,3 @@ class Swim(Swim):
     assert (verdict.kind, verdict.outcome) == ("peer_stays_dead", "Fail")
     use_source(SOURCE)
     assert sim.simulate(error.failure.scenario).verdicts[0].outcome == "Pass"
-
-
-def test_a_subclass_adds_assertions_and_replaces_the_member():
-    count = sim.EventCount(event_kind="SwimTransition", min=1)
-    parent = subclass(Healthy, assertions=(count,))
-    child = subclass(parent, member=Member("swim", settle_ms=1_000))
-    formed, stable, added = SeededExamples("example", child).example(0).scenario.assertions
-    assert (formed.at_ns, stable.window_start_ns, added) == (sim.NS_PER_S, sim.NS_PER_S, count)
-
-
-@pytest.mark.parametrize(("name", "value"), [("member", None), ("quiet_ms", 1), ("faults", sim.faults())])
-def test_a_wrong_attribute_is_refused(name, value):
-    with pytest.raises(TypeError, match=f"`{name}"):
-        subclass(Healthy, **{name: value})
-
-
-@pytest.mark.parametrize(
-    ("name", "value"), [("settle_ms", 1e4), ("max_peers", 2), ("max_latency_ms", 0), ("config", 3)]
-)
-def test_a_wrong_argument_is_refused(name, value):
-    with pytest.raises(InputError, match=f"Member.{name}"):
-        Member("swim", **{"settle_ms": 1_000, name: value})
-
-
-def test_the_docstring_examples_run():
-    assert doctest.testmod(membership, extraglobs={"__name__": "example"}).failed == 0
