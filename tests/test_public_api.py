@@ -111,6 +111,7 @@ def test_typed_options_name_the_arguments_that_they_pass_on() -> None:
         *FaultOptions.__annotations__,
         "leader",
         "is_limited",
+        "from_ms",
     ) == Faults.__struct_fields__
     assert {"kind", "shape", *_MeshOptions.__annotations__} == set(inspect.signature(sim.meshes).parameters)
 

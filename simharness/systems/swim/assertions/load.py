@@ -7,9 +7,8 @@ constant differs between implementations, so it is measured in the same run.
 from collections import deque
 from typing import ClassVar, NamedTuple
 
-from simharness import Scenario
+from simharness import NS_PER_MS, Scenario
 from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion, Subscription, int_field
-from simharness.support.units import seconds
 
 
 class LoadBounded(SafetyAssertion, frozen=True, kw_only=True, tag="load_bounded"):
@@ -77,11 +76,11 @@ class _LoadBoundedChecker(Checker):
         return len(self._recent) > self._assertion.max_messages_factor * self._idle_messages
 
     def _describe_load(self, now_ns: int) -> str:
-        elapsed = seconds(now_ns - self._recent[0].at_ns)
-        period = seconds(self._assertion.period_ns)
+        elapsed_ms = (now_ns - self._recent[0].at_ns) // NS_PER_MS
+        period_ms = self._assertion.period_ns // NS_PER_MS
         return (
-            f"the peers sent {len(self._recent):,} messages with {self._recent_bytes:,} bytes in the last {elapsed}. "
-            f"When idle, they sent {self._idle_messages:,} messages with {self._idle_bytes:,} bytes in {period}"
+            f"the peers sent {len(self._recent):,} messages with {self._recent_bytes:,} bytes in the last {elapsed_ms:,} ms. "
+            f"When idle, they sent {self._idle_messages:,} messages with {self._idle_bytes:,} bytes in {period_ms:,} ms"
         )
 
     def on_passed(self, _at_ns: int) -> None:

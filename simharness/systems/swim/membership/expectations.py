@@ -80,7 +80,7 @@ class Expectations:
             yield from self._deaths_are_detected(episode)
             yield from self._during_cut(episode)
             tolerated_until_ns = self._tolerated_until_ns(episode)
-            yield from _none_dead(self._peers, episode.faults[0].at_ns, tolerated_until_ns)
+            yield from self._none_dead(self._peers, episode.faults[0].at_ns, tolerated_until_ns)
             if self._member.dead_is_final and tolerated_until_ns != episode.settled_ns:
                 return  # members may rightly stay Dead from now on
             yield from self._after_settling(episode)
@@ -138,7 +138,7 @@ class Expectations:
             return
         until_ns = episode.last_ns_with_only(1)
         if len(cut.peers_a) == len(cut.peers_b) == 1:
-            claim = _none_dead if self._member.suspects_first else self._stay_alive
+            claim = self._none_dead if self._member.suspects_first else self._stay_alive
             yield from claim(self._peers, cut.at_ns, until_ns)
         elif isinstance(cut, fault.Partition) and not self._unaffected_by([cut]):
             yield from self._stay_alive(cut.peers_a, cut.at_ns, until_ns)
@@ -158,14 +158,22 @@ class Expectations:
 
     def _stay_alive(self, peers: tuple[str, ...], start_ns: int, end_ns: int) -> Iterator[Assertion]:
         if self._is_lossy:
-            yield from _none_dead(peers, start_ns, end_ns)
-        elif len(peers) > 1 and start_ns < end_ns:
+            yield from self._none_dead(peers, start_ns, end_ns)
+        elif self._can_judge(peers, start_ns, end_ns):
             yield AllAliveThroughout(peers=peers, window_start_ns=start_ns, window_end_ns=end_ns)
 
+    def _none_dead(self, peers: tuple[str, ...], start_ns: int, end_ns: int) -> Iterator[Assertion]:
+        if self._can_judge(peers, start_ns, end_ns):
+            yield NoneDeadThroughout(peers=peers, window_start_ns=start_ns, window_end_ns=end_ns)
 
-def _none_dead(peers: tuple[str, ...], start_ns: int, end_ns: int) -> Iterator[Assertion]:
-    if len(peers) > 1 and start_ns < end_ns:
-        yield NoneDeadThroughout(peers=peers, window_start_ns=start_ns, window_end_ns=end_ns)
+    def _can_judge(self, peers: tuple[str, ...], start_ns: int, end_ns: int) -> bool:
+        """Return whether a window has views to compare. The bundled SWIM shows them only in state snapshots."""
+        if len(peers) < 2 or start_ns >= end_ns:
+            return False
+        snapshots = self._facts.scenario.snapshots
+        if not snapshots or end_ns == self._facts.end_ns:  # the quiet phase takes its own snapshots
+            return True
+        return any(start_ns <= snapshot.at_ns <= end_ns for snapshot in snapshots)
 
 
 def _leading(episode: _Episode, classes: type | tuple[type, ...]) -> list[fault.Mutation]:

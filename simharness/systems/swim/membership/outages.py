@@ -63,7 +63,8 @@ class Script:
         both_ways = fault.Partition(at_ns=self.now_ns, peers_a=tuple(near), peers_b=tuple(far))
         outwards = fault.OneWayCut(at_ns=self.now_ns, peers_a=tuple(near), peers_b=tuple(far))
         inwards = fault.OneWayCut(at_ns=self.now_ns, peers_a=tuple(far), peers_b=tuple(near))
-        self.faults.append(self.draw(st.sampled_from((both_ways, both_ways, outwards, inwards))))
+        cuts: list[fault.Mutation] = [both_ways, both_ways, outwards, inwards]
+        self.faults.append(self.draw(st.sampled_from(cuts)))
 
     def partition(self, minority: Sequence[str], length_ns: int) -> None:
         """Cut some members off from all others, and heal the cut."""

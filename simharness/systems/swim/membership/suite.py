@@ -1,7 +1,7 @@
 """`properties`, which applies all membership properties to a member in one line."""
 
 import sys
-from collections.abc import Iterable
+from collections.abc import Collection
 from typing import Any, Final
 
 from simharness.support.errors import ArgumentError
@@ -28,7 +28,7 @@ _ALL: Final = (
 """The simplest come first, so that `pytest -x` stops at the failure that is easiest to understand."""
 
 
-def properties(member: Member, *, without: Iterable[type[MembershipProperty]] = (), **attributes: Any) -> type:
+def properties(member: Member, *, without: Collection[type[MembershipProperty]] = (), **attributes: Any) -> type:
     """Return a class with every membership property that applies to `member`. Assign it to a name in a test module.
 
     `NoHeadOfLineBlocking` applies only with a relay. `PartitionHeals`, `RestartRejoins` and
@@ -51,17 +51,15 @@ def properties(member: Member, *, without: Iterable[type[MembershipProperty]] = 
     given: object = member
     if not isinstance(given, Member):
         raise ArgumentError("membership.properties(member)", f"must be a `membership.Member`, not {shown(given)}")
-    left_out = list(without) if isinstance(without, Iterable) else [without]
-    for item in left_out:
-        if item not in _ALL:
-            rule = f"must list properties such as `membership.GossipFlap`, not {shown(item)}"
-            raise ArgumentError("membership.properties(without)", rule)
+    if not (isinstance(without, Collection) and all(item in _ALL for item in without)):
+        rule = f"must list properties such as `[membership.GossipFlap]`, not {shown(without)}"
+        raise ArgumentError("membership.properties(without)", rule)
 
     # pytest collects a property only in the module that defines it.
     module = sys._getframe(1).f_globals["__name__"]  # noqa: SLF001  # as `collections.namedtuple` does
     namespace: dict[str, Any] = {"__module__": module, "__test__": True}
     for base in _ALL:
-        if base in left_out or base.why_not_applicable(member):
+        if base in without or base.why_not_applicable(member):
             continue
         own = {"__module__": module, "__doc__": base.__doc__, "member": member, **attributes}
         try:
