@@ -11,10 +11,12 @@ from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion,
 from simharness.systems.swim.assertions.cluster import Cluster, ClusterStatus
 from simharness.systems.swim.assertions.events import (
     ALIVE,
+    DEAD,
     INCARNATION_BUMPED,
     PROBE_TIMED_OUT,
     SUSPECT,
     TRANSITION,
+    UNKNOWN,
     ReportedEvents,
 )
 
@@ -24,13 +26,13 @@ class IncarnationRulesHold(SafetyAssertion, frozen=True, kw_only=True, tag="inca
 
     The rules, in the window:
 
-    - Between two refutations by a member, some peer has moved it out of Alive, or has failed to probe it.
+    - Before each refutation, and since the previous one, some peer has accused the member or has failed to probe it.
     - No peer holds a member at a higher incarnation than the member has used.
     - No peer moves a member to Alive or Suspect at a lower incarnation than it held before.
 
     The last two rules apply to transitions with the field `incarnation`. A member that has restarted is
-    not judged, because the numbers of its former life are still around. The verdict is Inconclusive if no
-    member refutes anything in the window.
+    not judged, because the numbers from before its restart are still around. The verdict is Inconclusive if
+    no member refutes anything in the window, or if the peers report neither suspicions nor failed probes.
     """
 
     window_start_ns: int
@@ -57,7 +59,9 @@ class _IncarnationRulesChecker(Checker):
         self._accused: set[str] = set()
         """The members that were accused since their last refutation."""
         self._held: dict[tuple[str, str], int] = {}
-        """The incarnation at which an observer holds a member Alive or Suspect, by observer and member."""
+        """The latest incarnation at which an observer has held a member Alive or Suspect, by observer and member."""
+        self._reports_suspicions = False
+        """Whether any peer has recorded a suspicion or a failed probe. Otherwise most causes are invisible."""
         self._has_refutation = False
         self.wake(self._end_ns)
 
@@ -77,27 +81,35 @@ class _IncarnationRulesChecker(Checker):
 
     def _on_failed_probe(self, _at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
         if event.get("probe_kind") != "direct":
+            self._reports_suspicions = True
             self._accused.add(str(event.get("target")))
 
     def _on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         assert host is not None
         member = str(event.get("peer"))
         state = event.get("to")
+        incarnation = event.get("incarnation")
         if member == host:
             return
-        if state != ALIVE:
-            self._accused.add(member)
+        if state == SUSPECT:
+            self._reports_suspicions = True
+            is_stale = type(incarnation) is int and incarnation < self._incarnations.get(member, 0)
+            if not is_stale:
+                self._accused.add(member)
+        elif state != ALIVE:
+            self._accused.add(member)  # in the paper, Dead overrides any incarnation
 
-        # In the paper, Dead overrides any incarnation, so the order starts afresh after it.
-        previous = self._held.pop((host, member), None)
-        incarnation = event.get("incarnation")
-        if type(incarnation) is not int or state not in (ALIVE, SUSPECT):
-            return
+        if state == UNKNOWN:
+            self._held.pop((host, member), None)
+        elif state != DEAD and type(incarnation) is int:
+            self._check_held(host, member, str(state), incarnation, EvidenceRef(at_ns, "", key))
+
+    def _check_held(self, host: str, member: str, state: str, incarnation: int, ref: EvidenceRef) -> None:
+        previous = self._held.get((host, member))
         self._held[host, member] = incarnation
-        if not self._is_judged(at_ns, member) or host in self._restarted:
+        if not self._is_judged(ref.at_ns, member) or host in self._restarted:
             return
         belief = f"{host} holds {member} {state} at incarnation {incarnation}"
-        ref = EvidenceRef(at_ns, "", key)
         if incarnation > self._incarnations.get(member, incarnation):
             self._fail("invented incarnation", f"{belief}, but {member} is at {self._incarnations[member]}", ref)
         elif previous is not None and incarnation < previous:
@@ -115,7 +127,7 @@ class _IncarnationRulesChecker(Checker):
             return
 
         ref = EvidenceRef(at_ns, "", key)
-        if self._is_judged(at_ns, host):
+        if self._is_judged(at_ns, host) and self._reports_suspicions:
             self._has_refutation = True
             if host not in self._accused:
                 note = f"{host} raises its incarnation to {incarnation}, but nothing has accused it at {previous}"
@@ -139,6 +151,9 @@ class _IncarnationRulesChecker(Checker):
             self.inconclusive(missing.reason, next_step)
         elif missing := self._reported.describe_missing(TRANSITION, members):
             self.inconclusive(*missing)
+        elif not self._reports_suspicions:
+            reason = f"no peer recorded a `{TRANSITION}` to Suspect or a `{PROBE_TIMED_OUT}`"
+            self.inconclusive(reason, "Record one of them, or run more examples")
         elif self._has_refutation:
             self.conclude("Pass")
         else:

@@ -4,7 +4,7 @@ Describe the implementation in a `Member`. `properties` then gives it every prop
 
 The claims come from the SWIM paper (Das, Gupta and Motivala, 2002), from Lifeguard (Dadgar, Phillips
 and Currey, 2018) and from §10 of the specification. Start reading in `expectations.py`, which derives
-them from the faults of a run. `library.py` has the properties, and `outages.py` draws their faults.
+them from the faults of a run. `library.py` has the properties, and `script.py` draws their faults.
 
 Example:
     >>> from simharness.systems.swim import membership

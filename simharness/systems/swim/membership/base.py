@@ -9,13 +9,18 @@ from msgspec.structs import replace
 import simharness as sim
 from simharness.extension import Assertion, AssertionTemplate, Facts
 from simharness.scenario import SnapshotDecl
+from simharness.search.faults.allowed import Faults, durations_up_to
+from simharness.search.faults.kinds import FAULTS
 from simharness.systems.swim.assertions.cluster import Cluster
 from simharness.systems.swim.assertions.events import TRANSITION
 from simharness.systems.swim.membership.expectations import Expectations
 from simharness.systems.swim.membership.member import MIN_PEERS, Member
-from simharness.systems.swim.membership.outages import Script
+from simharness.systems.swim.membership.script import Script
 
 _SNAPSHOTS_PER_SETTLE_TIME: Final = 10
+_DEFAULT_FAULTS: Final = sim.faults()
+_KINDS_WITH_KILLS: Final = (*_DEFAULT_FAULTS.kinds, sim.fault.PeerKill.kind, sim.fault.PeerResurrect.kind)
+"""The default faults only restart a peer, which is too brief for its death to be detected."""
 
 
 class _BuiltInAssertions(AssertionTemplate, frozen=True):
@@ -30,7 +35,6 @@ class MembershipProperty(sim.SimulationMachine):
     """
 
     member: ClassVar[Member]
-    max_examples = 20
 
     def __init_subclass__(cls) -> None:
         """Configure a user's subclass.
@@ -38,6 +42,7 @@ class MembershipProperty(sim.SimulationMachine):
         Raises:
             TypeError: If it has no `member`, sets a derived attribute, or does not apply to its member.
         """
+        # The abstract properties are those in the modules of this package.
         is_user_class = cls.__module__.rpartition(".")[0] != __package__
         if is_user_class:
             if mistake := cls._find_mistake():
@@ -63,7 +68,7 @@ class MembershipProperty(sim.SimulationMachine):
         """Return what is wrong with a user's subclass, or None. `_configure` has not run yet."""
         if not isinstance(getattr(cls, "member", None), Member):
             return "set `member = membership.Member(KIND, settle_ms=...)`"
-        for name in ("scenarios", "max_duration_ms", "quiet_ms"):
+        for name in ("scenarios", "max_duration_ms", "quiet_ms", "step_ms"):
             if name in vars(cls):
                 return f"remove `{name}`, which is derived from `member`"
         return cls.why_not_applicable(cls.member)
@@ -80,7 +85,7 @@ class MembershipProperty(sim.SimulationMachine):
         return sim.meshes(member.kind, peers=peers, config=member.config, link=member.link, via=member.via)
 
     @classmethod
-    def _lasting(cls, cluster: sim.Scenario, end_ns: int) -> sim.Scenario:
+    def _with_duration(cls, cluster: sim.Scenario, end_ns: int) -> sim.Scenario:
         """Give a scenario its duration, and the state snapshots in which the bundled SWIM shows its views."""
         period_ns = cls.member.settle_ns // _SNAPSHOTS_PER_SETTLE_TIME
         snapshot_times = () if Cluster(cluster).reporters else range(period_ns, end_ns + 1, period_ns)
@@ -97,12 +102,50 @@ class MembershipProperty(sim.SimulationMachine):
             yield sim.EventCount(event_kind=TRANSITION, peer=peer, min=1)
 
 
+class RuleProperty(MembershipProperty):
+    """A property whose faults come from the rules of the state machine and from the nemesis.
+
+    A quiet phase follows the faults: time to recover, and one settle time in which the views are judged.
+    """
+
+    faults = replace(_DEFAULT_FAULTS, kinds=tuple([kind for kind in FAULTS if kind in _KINDS_WITH_KILLS]))
+    max_examples = 20
+    _chosen_faults: ClassVar[Faults] = faults
+    """The faults as the user has set them, before `_configure` adapts them to the member."""
+    _faults_from_settle_times: ClassVar[int]
+    _faults_until_settle_times: ClassVar[int]
+
+    @classmethod
+    def _recovery_ms(cls) -> int:
+        """Return how long the cluster may need once all faults have ended."""
+        return cls.member.settle_ms
+
+    @classmethod
+    def _configure(cls) -> None:
+        settle_ms = cls.member.settle_ms
+        if "faults" in vars(cls):
+            cls._chosen_faults = cls.faults
+        faults = cls._chosen_faults
+        if faults.duration_ms is _DEFAULT_FAULTS.duration_ms:
+            faults = replace(faults, duration_ms=durations_up_to(2 * settle_ms))
+        if cls._faults_from_settle_times:
+            faults = faults.starting_at(max(faults.from_ms, cls._faults_from_settle_times * settle_ms))
+        cls.faults = faults
+
+        until_ms = cls._faults_until_settle_times * settle_ms
+        cls.max_duration_ms = until_ms
+        cls.quiet_ms = cls._recovery_ms() + settle_ms
+        cls.step_ms = st.sampled_from([settle_ms // divisor for divisor in (2, 4, 10, 100)])
+        cls.scenarios = cls._clusters().map(lambda cluster: cls._with_duration(cluster, until_ms * sim.NS_PER_MS))
+
+
 class ScriptedProperty(MembershipProperty):
     """A property that draws its faults as part of the scenario.
 
     The shrinker can simplify those faults, but only into others that `_draw_faults` could draw.
     """
 
+    max_examples = 10
     _observed_settle_times: ClassVar[int] = 2
     """How long the run lasts after its script: one settle time to recover, and one in which the views must stay right."""
 
@@ -120,7 +163,7 @@ class ScriptedProperty(MembershipProperty):
             script = Script(draw, cls.member, cluster)
             cls._draw_faults(script)
             end_ns = script.now_ns + cls._observed_settle_times * cls.member.settle_ns
-            return cls._lasting(replace(cluster, mutations=tuple(script.faults)), end_ns)
+            return cls._with_duration(replace(cluster, mutations=tuple(script.faults)), end_ns)
 
         cls.scenarios = scenarios()
 

@@ -10,9 +10,9 @@ detector. The exceptions are the ways in which an episode can begin:
 | the episode begins with | claim, until a fault of another sort |
 |---|---|
 | crashes and restarts | the other members stay Alive |
-| crashes | the survivors declare each crashed member Dead, and do not take it back |
+| kills, with no restart | the survivors declare each killed member Dead, and do not take it back |
 | the cut of one link | all members stay Alive, thanks to indirect probes |
-| a partition | the members of each side stay Alive |
+| a partition into two sides | the members of each side stay Alive |
 | cuts, losses and pauses that end within the tolerated outage | no member is declared Dead |
 
 The assertions are derived again whenever a rule adds a fault or the shrinker changes one, so they
@@ -20,7 +20,7 @@ hold for correct code in every scenario that the shrinker tries. Each claim depe
 before its end, because a run is checked while faults are still being added.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import takewhile
 from operator import attrgetter
 from typing import Final, NamedTuple
@@ -34,7 +34,6 @@ from simharness.systems.swim.assertions.alive import NoneDeadThroughout
 from simharness.systems.swim.assertions.revival import PeerStaysDead
 from simharness.systems.swim.membership.member import Member
 
-_CRASHES_AND_RESTARTS: Final = (fault.PeerKill, fault.PeerResurrect, fault.Restart, fault.ProcessExit)
 _OUTAGES: Final = (Cut, fault.Heal, fault.LossBurst, fault.PeerPause)
 
 
@@ -46,10 +45,14 @@ class _Episode(NamedTuple):
     end_ns: int
     """The last instant before the next episode, or the end of the run."""
 
-    def last_ns_with_only(self, count: int) -> int:
-        """Return the last instant at which only the first `count` faults have begun."""
-        if count < len(self.faults):
-            return self.faults[count].at_ns - 1
+    def leading(self, is_of_sort: Callable[[fault.Mutation], bool]) -> Sequence[fault.Mutation]:
+        """Return the faults before the first one that is not of this sort."""
+        return list(takewhile(is_of_sort, self.faults))
+
+    def last_ns_of(self, leading: Sequence[fault.Mutation]) -> int:
+        """Return the last instant before a further fault follows these leading ones, or before the episode ends."""
+        if len(leading) < len(self.faults):
+            return self.faults[len(leading)].at_ns - 1
         return self.end_ns if self.settled_ns is None else min(self.settled_ns, self.end_ns)
 
 
@@ -79,9 +82,8 @@ class Expectations:
             yield from self._during_crashes(episode)
             yield from self._deaths_are_detected(episode)
             yield from self._during_cut(episode)
-            tolerated_until_ns = self._tolerated_until_ns(episode)
-            yield from self._none_dead(self._peers, episode.faults[0].at_ns, tolerated_until_ns)
-            if self._member.dead_is_final and tolerated_until_ns != episode.settled_ns:
+            yield from self._during_short_outage(episode)
+            if self._member.dead_is_final and not self._is_tolerated(episode):
                 return  # members may rightly stay Dead from now on
             yield from self._after_settling(episode)
 
@@ -104,20 +106,20 @@ class Expectations:
             yield from self._stay_alive(self._peers, episode.settled_ns, episode.end_ns)
 
     def _during_crashes(self, episode: _Episode) -> Iterator[Assertion]:
-        crashes = _leading(episode, _CRASHES_AND_RESTARTS)
+        crashes = episode.leading(_is_crash_or_restart)
         if crashes:
-            until_ns = episode.last_ns_with_only(len(crashes))
+            until_ns = episode.last_ns_of(crashes)
             yield from self._stay_alive(self._unaffected_by(crashes), crashes[0].at_ns, until_ns)
 
     def _deaths_are_detected(self, episode: _Episode) -> Iterator[Assertion]:
         """Claim strong completeness (SWIM, §2): every survivor detects every crash."""
-        kills = _leading(episode, fault.PeerKill)
+        kills = episode.leading(lambda mutation: isinstance(mutation, fault.PeerKill))
         survivors = self._unaffected_by(kills)
         if not (kills and survivors):
             return
         # One settle time for each death: with Lifeguard, a member whose probes keep failing slows down.
         deadline_ns = kills[-1].at_ns + len(kills) * self._member.settle_ns
-        until_ns = episode.last_ns_with_only(len(kills))
+        until_ns = episode.last_ns_of(kills)
         if deadline_ns > until_ns:
             return
         for kill in kills:
@@ -136,7 +138,7 @@ class Expectations:
         cut = episode.faults[0]
         if not isinstance(cut, fault.Partition | fault.OneWayCut):
             return
-        until_ns = episode.last_ns_with_only(1)
+        until_ns = episode.last_ns_of([cut])
         if len(cut.peers_a) == len(cut.peers_b) == 1:
             claim = self._none_dead if self._member.suspects_first else self._stay_alive
             yield from claim(self._peers, cut.at_ns, until_ns)
@@ -144,13 +146,23 @@ class Expectations:
             yield from self._stay_alive(cut.peers_a, cut.at_ns, until_ns)
             yield from self._stay_alive(cut.peers_b, cut.at_ns, until_ns)
 
-    def _tolerated_until_ns(self, episode: _Episode) -> int:
-        """Return the last instant at which the episode is still a tolerated outage, or a time before its start."""
-        limit_ns = episode.faults[0].at_ns + self._member.tolerated_outage_ns
-        outages = list(takewhile(lambda outage: outage.over_ns() <= limit_ns, _leading(episode, _OUTAGES)))
+    def _during_short_outage(self, episode: _Episode) -> Iterator[Assertion]:
+        """Claim accuracy (SWIM, §4.2): a suspicion that is refuted in time does not become a death."""
+        start_ns = episode.faults[0].at_ns
+        outages = self._short_outages(episode)
+        until_ns = episode.last_ns_of(outages)
         if leaves_fault_active(outages, self._facts.scenario):
-            return min(limit_ns, episode.last_ns_with_only(len(outages)))
-        return episode.last_ns_with_only(len(outages))
+            # Until the tolerance is used up, a long cut looks like a short one.
+            until_ns = min(until_ns, start_ns + self._member.tolerated_outage_ns)
+        yield from self._none_dead(self._peers, start_ns, until_ns)
+
+    def _short_outages(self, episode: _Episode) -> Sequence[fault.Mutation]:
+        """Return the leading cuts, heals, losses and pauses within the tolerated outage. A cut may lack its heal."""
+        limit_ns = episode.faults[0].at_ns + self._member.tolerated_outage_ns
+        return episode.leading(lambda mutation: isinstance(mutation, _OUTAGES) and mutation.over_ns() <= limit_ns)
+
+    def _is_tolerated(self, episode: _Episode) -> bool:
+        return episode.settled_ns is not None and self._short_outages(episode) == episode.faults
 
     def _unaffected_by(self, faults: Sequence[fault.Mutation]) -> tuple[str, ...]:
         affected = [peer for mutation in faults for peer in mutation.peers_hit()]
@@ -168,7 +180,7 @@ class Expectations:
 
     def _can_judge(self, peers: tuple[str, ...], start_ns: int, end_ns: int) -> bool:
         """Return whether a window has views to compare. The bundled SWIM shows them only in state snapshots."""
-        if len(peers) < 2 or start_ns >= end_ns:
+        if len(peers) <= 1 or start_ns >= end_ns:
             return False
         snapshots = self._facts.scenario.snapshots
         if not snapshots or end_ns == self._facts.end_ns:  # the quiet phase takes its own snapshots
@@ -176,6 +188,8 @@ class Expectations:
         return any(start_ns <= snapshot.at_ns <= end_ns for snapshot in snapshots)
 
 
-def _leading(episode: _Episode, classes: type | tuple[type, ...]) -> list[fault.Mutation]:
-    """Return the faults of an episode up to the first one that is not of these classes."""
-    return list(takewhile(lambda mutation: isinstance(mutation, classes), episode.faults))
+def _is_crash_or_restart(mutation: fault.Mutation) -> bool:
+    if isinstance(mutation, fault.PeerResurrect):
+        # A member that keeps its memory finds that its probes have timed out, and rightly suspects others.
+        return not mutation.preserve_state
+    return isinstance(mutation, fault.PeerKill | fault.Restart | fault.ProcessExit)

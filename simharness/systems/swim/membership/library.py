@@ -12,52 +12,41 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.extension import Assertion, Facts
-from simharness.search.faults.allowed import durations_up_to
 from simharness.systems.swim.assertions import ConvergenceAfter
 from simharness.systems.swim.assertions.accusations import NoNewAccusation
 from simharness.systems.swim.assertions.incarnation_rules import IncarnationRulesHold
 from simharness.systems.swim.assertions.load import LoadBounded
-from simharness.systems.swim.membership.base import MembershipProperty, ScriptedProperty
+from simharness.systems.swim.membership.base import RuleProperty, ScriptedProperty
 from simharness.systems.swim.membership.expectations import is_lossy
 from simharness.systems.swim.membership.member import Member
-from simharness.systems.swim.membership.outages import LONG_PERCENTS, Script
+from simharness.systems.swim.membership.script import LONG_PERCENTS, Script
 
-_DEFAULT_FAULTS: Final = sim.faults()
 _MAX_REPEATS: Final = 3
 """Outages are repeated, because a member keeps state from earlier ones: timers, tombstones and incarnations."""
 
 
-class RandomFaults(MembershipProperty):
+class RandomFaults(RuleProperty):
     """Rules and the nemesis inject any faults into a cluster that has formed, and the cluster recovers.
 
     The invariants are those of the other properties, wherever the faults allow a claim. Set `faults`
     to choose the faults.
     """
 
-    faults = _DEFAULT_FAULTS
-
-    @classmethod
-    def _configure(cls) -> None:
-        settle_ms = cls.member.settle_ms
-        if cls.faults.duration_ms is _DEFAULT_FAULTS.duration_ms:
-            cls.faults = replace(cls.faults, duration_ms=durations_up_to(2 * settle_ms))
-        cls.faults = cls.faults.starting_at(settle_ms + 1)
-        cls.max_duration_ms = 4 * settle_ms
-        cls.quiet_ms = 2 * settle_ms
-        cls.step_ms = st.sampled_from([settle_ms // divisor for divisor in (2, 4, 10, 100)])
-        cls.scenarios = cls._clusters().map(lambda cluster: cls._lasting(cluster, 4 * cls.member.settle_ns))
+    _faults_from_settle_times = 1
+    _faults_until_settle_times = 4
 
     @classmethod
     def _expect(cls, facts: Facts) -> Iterator[Assertion]:
         yield from super()._expect(facts)
         if not cls.member.dead_is_final:
+            # On lossy links, where the other claims accept Suspect, only this one requires that the views agree.
             yield from ConvergenceAfter.in_quiet_phase(within_ms=cls.member.settle_ms)(facts)
 
 
 class Healthy(ScriptedProperty):
     """Without faults, the cluster forms and all members keep each other Alive."""
 
-    max_examples = 10
+    max_examples = 5
     _observed_settle_times = 1
 
     @classmethod
@@ -81,6 +70,7 @@ class OneLinkCut(ScriptedProperty):
 class ShortOutage(ScriptedProperty):
     """No member is declared Dead after one was cut off or paused for at most `Member.tolerated_outage_ms`."""
 
+    max_examples = 20
     _observed_settle_times = 1
 
     @classmethod
@@ -112,7 +102,6 @@ class DeathIsDetected(ScriptedProperty):
 class LastSurvivor(ScriptedProperty):
     """After all members but one have crashed, the survivor declares each of them Dead without any help."""
 
-    max_examples = 10
     _observed_settle_times = 1
 
     @classmethod
@@ -165,7 +154,6 @@ class RestartRejoins(_RecoveryProperty):
 class DeathAfterOutage(_RecoveryProperty):
     """A member that has come back is monitored again, and monitors the others: later crashes are detected."""
 
-    max_examples = 10
     _observed_settle_times = 1
 
     @classmethod
@@ -184,25 +172,28 @@ class DeathAfterOutage(_RecoveryProperty):
             script.settle()
 
 
-class NoFlap(MembershipProperty):
+class NoFlap(RuleProperty):
     """Once random faults have ended and the cluster has settled, members stop accusing each other.
 
     Unlike in `RandomFaults`, the faults also hit the members while they join. The cluster therefore
     need not be complete afterwards. Set `faults` to choose the faults.
     """
 
-    faults = _DEFAULT_FAULTS
+    _faults_from_settle_times = 0
+    _faults_until_settle_times = 2
 
     @classmethod
-    def _configure(cls) -> None:
-        cls.max_duration_ms = 2 * cls.member.settle_ms
-        cls.quiet_ms = 2 * cls.member.settle_ms
-        cls.scenarios = cls._clusters().map(lambda cluster: cls._lasting(cluster, 2 * cls.member.settle_ns))
+    def _recovery_ms(cls) -> int:
+        member = cls.member
+        if member.dead_is_final:
+            # The others ignore an expelled member, which then detects their deaths one by one.
+            return (member.max_peers - 1) * member.settle_ms
+        return member.settle_ms
 
     @classmethod
     def _expect(cls, facts: Facts) -> Iterator[Assertion]:
         if facts.quiet_from_ns is not None:
-            start_ns = facts.quiet_from_ns + cls.member.settle_ns
+            start_ns = facts.quiet_from_ns + cls._recovery_ms() * sim.NS_PER_MS
             yield NoNewAccusation(
                 peers=facts.peers(None),
                 window_start_ns=start_ns,
@@ -217,7 +208,6 @@ class TrafficIsBounded(ScriptedProperty):
     The idle level is measured in the same run, before the outages.
     """
 
-    max_examples = 10
     _OUTAGE_FACTOR: Final = 20
     """A failed probe with three helpers takes 7 times the messages of a successful one. Separate gossip adds more."""
     _SETTLED_FACTOR: Final = 2
@@ -234,6 +224,7 @@ class TrafficIsBounded(ScriptedProperty):
 
     @classmethod
     def _expect(cls, facts: Facts) -> Iterator[Assertion]:
+        yield from super()._expect(facts)  # a cluster that has fallen apart sends little
         settle_ns = cls.member.settle_ns
         end_ns = facts.scenario.duration_ns
         during_outages = LoadBounded(
@@ -259,7 +250,6 @@ class GossipFlap(ScriptedProperty):
     must record `SwimIncarnationBumped`.
     """
 
-    max_examples = 10
     _observed_settle_times = 0
 
     @classmethod
@@ -281,8 +271,6 @@ class NoHeadOfLineBlocking(ScriptedProperty):
 
     A member of the largest cluster restarts, which causes much gossip. The others must stay Alive.
     """
-
-    max_examples = 10
 
     @classmethod
     def why_not_applicable(cls, member: Member) -> str | None:

@@ -37,6 +37,10 @@ def refuted():
         (refuted().holds(13, "Dead").bump(14, 2), "Pass"),
         (refuted().timed_out(13, "c", "a").bump(14, 2), "Pass"),
         (refuted().timed_out(13, "c", "a", "direct").bump(14, 2), "Fail"),
+        (refuted().holds(13, "Suspect", 0, observer="c").bump(14, 2), "Fail"),
+        (refuted().holds(13, "Alive", 1).holds(14, "Dead", 1).holds(15, "Alive", 0), "Fail"),
+        (refuted().holds(13, "Alive", 1).holds(14, "Unknown").holds(15, "Alive", 0), "Pass"),
+        (Events().bump(0, 0).bump(12, 1), "Inconclusive"),
         (refuted().bump(51, 2), "Pass"),
         (refuted().kill(13, "a").resurrect(14, "a").bump(14, 0).bump(15, 2), "Pass"),
         (refuted().holds(13, "Suspect", 2), "Fail"),
@@ -52,8 +56,8 @@ def test_incarnation_rules(run, expected):
 
 
 def traffic(*times_ns, size=10):
-    """Return a run with two idle messages of 10 bytes, and then these."""
-    run = Run().sent(0, "a", "ping", 10).sent(9, "b", "ack", 10)
+    """Return a run in which `a`, the busiest peer, sends two idle messages of 10 bytes, and then these."""
+    run = Run().sent(0, "a", "ping", 10).sent(9, "a", "ack", 10).sent(9, "b", "ack", 10)
     for at_ns in times_ns:
         run.sent(at_ns, "a", "ping", size)
     return run
@@ -66,6 +70,7 @@ def traffic(*times_ns, size=10):
         (traffic(20, 21, 22, 23, 29, size=1), "Fail"),
         (traffic(20, 21, 22, 23, 30), "Pass"),
         (traffic(15, 16, 17, 18, 19, 20), "Pass"),
+        (traffic(20, 21, 22, 23).sent(23, "b", "ack", 40), "Pass"),
         (traffic(20, size=40), "Pass"),
         (traffic(20, size=41), "Fail"),
         (Run().sent(20, "a", "ping", 10), "Inconclusive"),

@@ -16,7 +16,7 @@ from simharness.scenario import LinkRef
 from simharness.systems.swim.membership.member import Member
 
 LONG_PERCENTS: Final = (100, 50, 30, 20, 10, 1)
-"""Outage lengths, relative to the settle time. The longest is first, so that every search has members declared Dead."""
+"""Outage lengths, relative to the settle time. The first is long enough for a member to be declared Dead."""
 
 
 class Script:
@@ -77,8 +77,14 @@ class Script:
         self.partition([peer], length_ns)
 
     def pause(self, peer: str, length_ns: int) -> None:
-        """Freeze a member. Its timers expire before it reads the messages that wait, as in Lifeguard's slow member."""
-        self.faults.append(fault.PeerPause(at_ns=self.now_ns, peer=peer, duration_ns=length_ns))
+        """Freeze a member. Its timers may expire while their acks wait unread, as in Lifeguard's slow member."""
+        pause = fault.PeerPause(
+            at_ns=self.now_ns,
+            peer=peer,
+            duration_ns=length_ns,
+            last_sender_first=self.draw(st.sampled_from((None, True))),
+        )
+        self.faults.append(pause)
         self.now_ns += length_ns
 
     def restart(self, peer: str, length_ns: int) -> None:
