@@ -1,19 +1,23 @@
 """The pytest setup shared by all of this repository's tests.
 
-It registers the simharness plugin if the package is not installed, selects a fast Hypothesis
-profile, and keeps the tests of third-party software out of ordinary runs.
+It registers the simharness plugin if the package is not installed, refuses to test another copy of
+the package, selects a fast Hypothesis profile, and keeps the tests of third-party software out of
+ordinary runs.
 """
 
 import os
+import shlex
 from pathlib import Path
 
 import pytest
 from hypothesis import settings
 
+import simharness
 from simharness.pytest_plugin import plugin, session_state
 from simharness.search.options import register_profiles
 
-_REAL_SYSTEMS = Path(__file__).resolve().parent / "properties" / "real"
+_CLONE = Path(__file__).resolve().parent
+_REAL_SYSTEMS = _CLONE / "properties" / "real"
 """The tests of third-party software. Each subfolder is a separate project with its own dependencies."""
 
 register_profiles()
@@ -40,10 +44,22 @@ def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginMa
 
 @pytest.hookimpl(trylast=True)  # Run after the plugin has validated the profile name.
 def pytest_configure(config: pytest.Config) -> None:
-    """Apply `--sim-profile` to plain `@given` tests too."""
+    """Check which package is under test, and apply `--sim-profile` to plain `@given` tests too."""
+    _refuse_other_copy()
     profile = session_state.option(config, "--sim-profile")
     if profile is not None:
         settings.load_profile(f"sim-{profile}")
+
+
+def _refuse_other_copy() -> None:
+    """Exit if `simharness` comes from outside this clone, because the tests would then ignore every edit here."""
+    package = Path(simharness.__file__).resolve().parent
+    if package != _CLONE / "simharness":
+        pytest.exit(
+            f"simharness was imported from {package}, so these tests would ignore your edits in {_CLONE}. "
+            f"Activate the environment of this clone, or run: pip install -e {shlex.quote(str(_CLONE))}",
+            returncode=2,
+        )
 
 
 def pytest_ignore_collect(collection_path: Path) -> bool | None:

@@ -138,3 +138,11 @@ def test_only_the_known_bug_is_expected(bare: Path, tmp_path: Path, version: str
     text = run(bare, "pytest", test, "--sim-profile=fix", f"--sim-artefacts={tmp_path}/out", path=tmp_path)[1]
     assert text.splitlines()[-1].startswith(outcome), text
     assert outcome == "1 xfailed" or error in text
+
+
+def test_a_clone_refuses_to_test_another_copy(tmp_path: Path) -> None:
+    clone = project(tmp_path, conftest=ROOT.joinpath("conftest.py").read_text(), test_a="def test_a(): pass")
+    code, text = run(Path(sys.executable), "pytest", cwd=clone)
+    assert code == 2, text
+    assert f"simharness was imported from {ROOT / 'simharness'}, so these tests would ignore your edits" in text
+    assert f"pip install -e {clone}" in text
