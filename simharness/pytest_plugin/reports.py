@@ -1,16 +1,17 @@
 """Saves the failures of the running test, and formats them for pytest's output.
 
 Each failure has a folder with its scenario file and a full text report. A complete folder also has
-a bundle (the recorded run) and an HTML page, each of which costs another run of the scenario. A
+a bundle (the recorded run) and usually an HTML page, each of which costs another run of the scenario. A
 failure is saved several times as it is confirmed and shrunk, so that Ctrl-C always leaves a usable
 report. `Reports` tracks what each folder holds, so that no text refers to a missing file.
 """
 
+import os
 import shutil
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Self
 
 from _pytest._code.code import ReprEntryNative, ReprExceptionInfo, ReprFileLocation, ReprTraceback
 
@@ -19,7 +20,7 @@ from simharness.report.report_text import brief_report, full_report
 from simharness.report.story.failure_history import History
 from simharness.report.story.short_text import COLUMNS, cut
 from simharness.search.coverage.fault_coverage import counted
-from simharness.search.failure_paths import REPORT, VIEW, folder, folder_name
+from simharness.search.failure_paths import REPORT, VIEW, folder
 from simharness.search.failures import Failure
 from simharness.search.findings.finding import Finding
 from simharness.search.replay_commands import replay_lines
@@ -41,17 +42,19 @@ class Report(NamedTuple):
     files: str
     """A line that says where the files are, or why they were not written."""
     history: History | None = None
-    """The events that led to the failure. They come from the run that draws the page."""
+    """The events that led to the failure. They come from a replay of the scenario."""
     is_complete: bool = False
-    """Whether the folder has the bundle, and the page if one run shows the failure."""
+    """Whether the scenario was replayed for the history and the bundle."""
+    has_page: bool = False
+    """Whether the folder has the HTML page."""
     is_fresh: bool = True
     """Whether this session has written the folder. If not, the user must see `files`."""
 
     def text(self, session: Session, *, is_full: bool = False) -> str:
         """Return the text for the terminal. It is abridged only if the full report is on disk."""
         if is_full or not artefacts.is_written(self.failure, session):
-            return full_report(self.failure, session, self.history, has_page=self.is_complete)
-        return brief_report(self.failure, session, self.history, has_page=self.is_complete)
+            return full_report(self.failure, session, self.history, has_page=self.has_page)
+        return brief_report(self.failure, session, self.history, has_page=self.has_page)
 
 
 def format_reports(reports: Sequence[Report], session: Session, *, is_full: bool) -> str:
@@ -172,47 +175,77 @@ def as_longrepr(text: str, location: tuple[str, int | None, str]) -> ReprExcepti
     )
 
 
-class Reports:
-    """Writes the failure folders of one test, and keeps the latest `Report` of each folder.
+class _FailureId(NamedTuple):
+    """Identifies a failure of the running test across its versions, such as the original and the shrunk one."""
 
-    All versions of a failure share a folder, so saving a shrunk failure replaces the original.
+    property_name: str
+    number: int
+
+    @classmethod
+    def of(cls, failure: Failure) -> Self:
+        return cls(failure.property_name, failure.discovery.number)
+
+
+class Reports:
+    """Writes the failure folders of one test, and keeps the latest `Report` of each failure.
+
+    Each version of a failure has its own folder, which is named after its scenario. A folder that
+    the running search has created is a *draft*: the next version of the failure removes it. No
+    other folder is ever removed, because an earlier report may have printed its path.
     """
 
     def __init__(self, session: Session) -> None:
         self._session = session
-        self._by_folder: dict[str, Report] = {}
+        self._latest: dict[_FailureId, Report] = {}
+        self._drafts: dict[_FailureId, Path] = {}
 
     def save(self, failure: Failure, *, may_run: bool = True) -> Report:
-        """Write a failure's folder. Without `may_run`, omit the page and the bundle."""
+        """Write a failure's folder. Without `may_run`, omit the history, the page and the bundle."""
+        failure_id = _FailureId.of(failure)
+        directory = artefacts.path_of(failure, self._session)
+        is_new_folder = not os.path.exists(directory)  # noqa: PTH110  # `Path.exists` can raise
         try:
             report = self._write(failure, may_run=may_run)
         except OutsideError:  # only the extra run was disturbed, so the failure is still valid
             return self.save(failure, may_run=False)
         except RefusedError as error:
             report = Report(failure, artefacts.not_written(error), is_fresh=False)
-        self._by_folder[folder_name(failure)] = report
+        self._latest[failure_id] = report
+        if self._drafts.get(failure_id) != directory and report.is_fresh:
+            self._remove_draft(failure_id)
+            if is_new_folder:
+                self._drafts[failure_id] = directory
         return report
+
+    def keep_drafts(self) -> None:
+        """Make the folders final. Call this when a search ends, because the next search reuses the numbers."""
+        self._drafts.clear()
 
     def best_so_far(self, failure: Failure) -> Report:
         """Return the latest report of a failure without running anything, as is needed after Ctrl-C."""
-        return self._by_folder.get(folder_name(failure)) or self.save(failure, may_run=False)
+        return self._latest.get(_FailureId.of(failure)) or self.save(failure, may_run=False)
 
     def remove(self, failure: Failure) -> None:
-        """Remove the folder of a failure, if this test has written it."""
-        self._by_folder.pop(folder_name(failure), None)
-        if artefacts.is_written(failure, self._session):
-            shutil.rmtree(artefacts.path_of(failure, self._session), ignore_errors=True)
+        """Forget a failure, and remove its folder if that is a draft."""
+        failure_id = _FailureId.of(failure)
+        self._latest.pop(failure_id, None)
+        self._remove_draft(failure_id)
+
+    def _remove_draft(self, failure_id: _FailureId) -> None:
+        if failure_id in self._drafts:
+            shutil.rmtree(self._drafts.pop(failure_id), ignore_errors=True)
 
     def save_smaller(self, failure: Failure) -> None:
-        """Save only the scenario of an intermediate shrink result. A page for each would be too slow."""
-        directory = artefacts.path_of(failure, self._session)
+        """Save an intermediate shrink result beside the original scenario. A folder for each would be too slow."""
+        original = self.best_so_far(failure).failure
+        directory = artefacts.path_of(original, self._session)
         with suppress(RefusedError):  # the report says if nothing can be written
             write_file(directory.joinpath(SMALLER_FILE), failure.toml().encode())
 
     def _write(self, failure: Failure, *, may_run: bool) -> Report:
         """Write a failure's folder, reusing its page if possible."""
         session = self._session
-        earlier = self._by_folder.get(folder_name(failure))
+        earlier = self._latest.get(_FailureId.of(failure))
         directory = artefacts.path_of(failure, session)
         display_path = folder(failure, session)
         if artefacts.is_written(failure, session):
@@ -220,13 +253,14 @@ class Reports:
             # must redraw it anyway, because its report is built from that run's history.
             is_service_test = failure.scenario.test is not None
             if failure.discovery.known_from and not is_service_test and directory.joinpath(VIEW).exists():
-                return Report(failure, _KEPT.format(display_path), is_complete=True, is_fresh=False)
+                return Report(failure, _KEPT.format(display_path), is_complete=True, has_page=True, is_fresh=False)
             if earlier and earlier.is_complete and self._has_same_page(earlier.failure, failure):
                 artefacts.rewrite_report(failure, session, earlier.history)
                 directory.joinpath(SMALLER_FILE).unlink(missing_ok=True)
                 return earlier._replace(failure=failure)
         history = artefacts.write_failure(failure, session, with_bundle=may_run)
-        return Report(failure, f"written: {display_path}/", history, is_complete=may_run)
+        has_page = directory.joinpath(VIEW).exists()
+        return Report(failure, f"written: {display_path}/", history, is_complete=may_run, has_page=has_page)
 
     def _has_same_page(self, old: Failure, new: Failure) -> bool:
         """Compare the replay commands, in which two pages of the same scenario can still differ."""

@@ -4,6 +4,7 @@
 takes imports which a session without simharness tests should not pay for.
 """
 
+import os
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -17,6 +18,7 @@ from simharness.search.options import PROFILES, ROOT, Options
 from simharness.search.session_options import Session
 from simharness.search.workers import available_cores
 from simharness.simulator.plugins.overrides import Overrides
+from simharness.support.child_process import WATCH_VARIABLE
 from simharness.support.errors import OperationalError, RefusedError
 from simharness.support.run_context.process_snapshots import are_snapshots_disabled
 
@@ -80,6 +82,7 @@ def read_options(config: pytest.Config) -> Options:
         repeats_resumed=bool(option("--sim-resume")),
         hypothesis_profile=config.getoption("hypothesis_profile", None) or "",
         simulate=_simulate_arguments(config),
+        is_watched=WATCH_VARIABLE in os.environ,
         artefacts=option("--sim-artefacts") or ROOT,
         directory=str(config.invocation_params.dir),
     )

@@ -20,9 +20,8 @@ from simharness.search.options import Options
 from simharness.search.session_options import Session
 from simharness.search.settings import OwnSettings, with_search_seed
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
-from simharness.simulator.plugins.registry import GROUP, KINDS, Kinds
+from simharness.simulator.plugins.registry import GROUP, kinds_only_this_process_knows
 from simharness.simulator.process_formats.service_test import TEST_ARGUMENT
-from simharness.simulator.scenario.scenario import Scenario
 
 
 def replay_lines(failure: Failure, session: Session) -> tuple[str, ...]:
@@ -66,7 +65,8 @@ def look_lines(failure: Failure, session: Session, *, has_page: bool = True) -> 
     if failure.shown_by_file:
         if has_page:
             return (f"{folder(failure, session)}/{VIEW}",)
-        return (shlex.join(("simharness", "view", scenario_path(failure, session))),)
+        view_line = shlex.join(("simharness", "view", scenario_path(failure, session)))
+        return (with_hash_seed(view_line, failure.hash_seeds),)
     if not failure.test_id or failure.kind in (SHARED_STATE, SNAPSHOT_DIFFERS):
         return ()
 
@@ -75,6 +75,11 @@ def look_lines(failure: Failure, session: Session, *, has_page: bool = True) -> 
     record_line = _run_line(failure, session, f" --out {bundle}")
     compare_line = with_hash_seed(f"simharness replay {bundle}", failure.hash_seeds[1:])
     return record_line, compare_line
+
+
+def can_view(failure: Failure) -> bool:
+    """Tell whether `simharness view` can load the file of a failure, and run it under the same limits."""
+    return failure.limits == DEFAULT_LIMITS and not _precondition_of_run(failure)
 
 
 def _run_line(failure: Failure, session: Session, extra_options: str = "") -> str:
@@ -98,14 +103,6 @@ def run_command(file: str, limits: Limits) -> str:
     if limits != DEFAULT_LIMITS:
         words += ["--max-dispatches", str(limits.dispatches), "--max-pending", str(limits.pending)]
     return shlex.join([*words, file])
-
-
-def kinds_only_this_process_knows(scenario: Scenario) -> list[str]:
-    """Return the kinds of a scenario that a new process cannot find by their names."""
-    tags = dict.fromkeys(peer.kind for peer in scenario.peers)
-    fresh = Kinds()
-    # A user's kind may have the name of one of ours, which the new process would find in its place.
-    return [tag for tag in tags if fresh.get(tag) is None or fresh.is_built_in(tag) != KINDS.is_built_in(tag)]
 
 
 def with_hash_seed(command: str, hash_seeds: Sequence[int]) -> str:

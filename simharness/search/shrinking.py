@@ -18,7 +18,7 @@ from typing import Final
 
 from msgspec import structs
 
-from simharness.search.distinct_failures import is_expected
+from simharness.search.distinct_failures import DistinctFailures, is_expected
 from simharness.search.drawn_origin import DrawnOrigin
 from simharness.search.failures import NONDETERMINISM, Failure
 from simharness.search.judge_run import abort_failure, rerun_and_diff
@@ -132,6 +132,8 @@ def _report_shrunk(original: Failure, shrunk: Shrunk, shrinker: Shrinker, sessio
     if is_expected(failure, session) and not is_expected(original, session):
         failure = original
     session.observer.shrunk(failure)
+    # Store it here, so that the result names the right folder after Ctrl-C too.
+    DistinctFailures(session, original.property_name).store(failure)
     return failure
 
 

@@ -17,6 +17,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
+WATCH_VARIABLE: Final = "SIMHARNESS_WATCH"
+"""The environment variable that `simharness watch` sets for its child processes."""
+
 _POLLS_PER_S: Final = 10  # must match the `sleep` in the watchdog
 _WAIT_CALLBACK_INTERVAL_S: Final = 0.02
 _WATCHDOG_SCRIPT: Final = """

@@ -41,6 +41,8 @@ def test_each_command_has_a_section() -> None:
 def test_the_table_of_profiles() -> None:
     text = ROOT.joinpath("docs/reference/pytest.md").read_text("utf-8")
     for name, profile in PROFILES.items():
-        examples = f"at most {profile.limit}" if profile.limit else f"{profile.factor} x `max_examples`"
+        examples = f"{profile.percent / 100:g} x `max_examples`"
+        if profile.limit:
+            examples += f", from {profile.examples(10)} to {profile.limit}"
         seed, shrinks = "0" if profile.derandomize else "random", "yes" if profile.shrinks else "no"
         assert f"| `{name}` | {examples} | {seed} | {shrinks} |" in text

@@ -158,6 +158,9 @@ def test_a_property_runs_again_on_the_edited_code(project: Path, watching) -> No
     node = project / "simharness" / "systems" / "swim" / "node.py"
     edit(node, "self._probe.excuse_pause(self._tick)", "pass")
     assert watcher.turn()["new"] == [f"{check}: Pass -> Fail", "pytest: Pass -> Fail"]
+    (folder,) = project.glob(".simharness/failures/*")
+    assert sorted(path.name for path in folder.iterdir()) == ["bundle", "report.md", "scenario.toml"]
+    assert "look at:  simharness view " in folder.joinpath("report.md").read_text()
     node.write_text(ROOT.joinpath(node.relative_to(project)).read_text())
     saved = watcher.turn()
     assert saved["target"] == "saved failure 1 of test_pause.py::PauseExcused::runTest"

@@ -55,7 +55,7 @@ def watch(owner, name):
 
 for name in ("step", "searching", "failed", "shrinking", "shrunk"):
     watch(Observer, name)
-watch(judge_run, "rerun_and_diff"), watch(artefacts, "draw_run"), watch(WorkerProcess, "send")
+watch(judge_run, "rerun_and_diff"), watch(artefacts, "page_and_history"), watch(WorkerProcess, "send")
 """
 """Stops the session at a call, until Ctrl-C. At "ready", the services of a run are alive."""
 
@@ -141,7 +141,7 @@ def test_an_interrupted_set_up_keeps_only_its_finished_steps(tmp_path):
 @pytest.mark.parametrize(
     ("when", "has_page"),
     [
-        pytest.param("'draw_run' in calls", False, id="page"),
+        pytest.param("'page_and_history' in calls", False, id="page"),
         pytest.param("'rerun_and_diff' in calls and calls[-1] == 'ready'", True, id="second run"),
     ],
 )
@@ -153,16 +153,18 @@ def test_the_first_failure_is_reported_and_known(tmp_path, when, has_page):
 
 
 @pytest.mark.parametrize(
-    ("when", "line"),
+    ("when", "line", "page"),
     [
-        pytest.param("calls.count('shrinking') == 12", "shrinking stopped early. To continue:", id="shrinking"),
-        pytest.param("calls.count('draw_run') == 2", "/smaller.toml", id="second page"),
+        pytest.param(
+            "calls.count('shrinking') == 12", "shrinking stopped early. To continue:", "/view.html", id="shrinking"
+        ),
+        pytest.param("'page_and_history' in calls", "/smaller.toml", "simharness view ", id="page"),
     ],
 )
-def test_what_shrinking_has_found_is_kept(tmp_path, when, line):
+def test_what_shrinking_has_found_is_kept(tmp_path, when, line, page):
     before, after = interrupt(project(tmp_path, test_gap=STREAM_PROPERTY), when)
     assert re.search(r"failed \(before shrinking\).*\n  full report: \S+/report.md", before), before
-    assert (line in after, "/view.html" in after, "\n1 failed in " in after) == (True, True, True), after
+    assert (line in after, page in after, "\n1 failed in " in after) == (True, True, True), after
     assert tmp_path.joinpath(re.search(r"simharness shrink (\S+)", after)[1]).exists()
 
 
@@ -177,7 +179,7 @@ TerminalObserver.shrinking = lambda *_: signal.raise_signal(signal.SIGALRM)
 
 def test_a_timeout_during_shrinking_keeps_the_report(tmp_path):
     text = run_pytest(project(tmp_path, test_gap=STREAM_PROPERTY, conftest=_ALARM), "--hypothesis-seed=0").stdout
-    assert re.search(r"(?s)Failed: Timeout.*- simharness -.*NoGap.from_file.*/view.html", text), text
+    assert re.search(r"(?s)Failed: Timeout.*- simharness -.*NoGap.from_file.*look at:  simharness view ", text), text
 
 
 _TWICE = """

@@ -62,6 +62,8 @@ def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_t
     assert place.read_text("utf-8") == failure.toml()
     assert "view.html" not in place.with_name("report.md").read_text("utf-8")
     observer.failed(failure)
+    assert not place.with_name("view.html").exists()
+    observer.not_shrunk(failure)
     assert place.with_name("view.html").exists()
     observer.shrinking(failure, 10)
 

@@ -41,7 +41,9 @@ class Vacuous(Passes):
 def test_json_and_terminal_have_each_verdict(tmp_path: Path, workers: str) -> None:
     project(tmp_path, test_verdicts=_VERDICTS)
     done = run_pytest(tmp_path, "-q", "-rN", "-n", workers, "--sim-profile=fix", "--sim-json=out/results.json")
-    assert json.loads((tmp_path / "out/results.json").read_bytes()) == json.loads(_GOLDEN.read_bytes())
+    (folder,) = tmp_path.glob(".simharness/failures/Fails-*")  # its hash depends on what Hypothesis has drawn
+    golden = _GOLDEN.read_text().replace("Fails-fd39d6", folder.name)
+    assert json.loads((tmp_path / "out/results.json").read_bytes()) == json.loads(golden)
     first, second = [
         line for line in done.stdout.partition("FAILURES")[2].splitlines() if line.startswith("simharness: ")
     ]

@@ -151,7 +151,11 @@ def test_a_block_limits_the_variants() -> None:
 # --- searches ----------------------------------------------------------------------------------------------------------
 
 
-def search_of(test, profile=FIX, **options) -> tuple[FaultList, Failure | None]:
+FULL_SIZE_FIX = replace(FIX, percent=100)
+"""The `max_examples` of each planned test is just enough for its list."""
+
+
+def search_of(test, profile=FULL_SIZE_FIX, **options) -> tuple[FaultList, Failure | None]:
     with session_options.using(Options(seed=0, profile=profile, **options)) as session:
         try:
             test()

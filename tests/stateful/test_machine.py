@@ -334,7 +334,7 @@ def test_two_machines_at_once_do_not_meet():
 
 
 def test_profiles_scale_the_budget():
-    """`fix` tries 25 examples at most. Hypothesis does not shrink, and nothing has a deadline or a health check of speed."""
+    """`fix` tries a quarter. Hypothesis does not shrink, and nothing has a deadline or a health check of speed."""
     from hypothesis import HealthCheck, Phase
 
     from simharness.search import session_options
@@ -348,7 +348,11 @@ def test_profiles_scale_the_budget():
         assert HealthCheck.too_slow in chosen.suppress_health_check
         assert chosen.database is None
         assert Phase.shrink not in chosen.phases
-    assert counts == {"fix": 25, "ci": 120, "nightly": 1_200}
+    assert counts == {"fix": 15, "ci": 120, "nightly": 1_200}
+
+
+def test_the_profile_fix_has_a_lower_and_an_upper_limit():
+    assert [FIX.examples(usual) for usual in (2, 10, 40, 100, 1_000)] == [2, 5, 10, 25, 25]
 
 
 def play_base():

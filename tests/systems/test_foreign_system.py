@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.search.replay_commands import kinds_only_this_process_knows
 from simharness.simulator.plugins import registry
+from simharness.simulator.plugins.registry import kinds_only_this_process_knows
 from tests.cli.support import EARLY, Terminal
 from tests.documents import ROOT, block, pattern, typed
 from tests.installed import install

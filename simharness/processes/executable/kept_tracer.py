@@ -16,7 +16,7 @@ import os
 import socket
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from typing import Final
 
@@ -34,7 +34,9 @@ class KeptTracer:
     def __init__(self) -> None:
         self._tracer: TracerProcess | None = None
 
-    def run_module(self, *words: str, scratch: str, wait: Callable[[], None]) -> subprocess.CompletedProcess[bytes]:
+    def run_module(
+        self, *words: str, scratch: str, wait: Callable[[], None], environment: Mapping[str, str] | None = None
+    ) -> subprocess.CompletedProcess[bytes]:
         """Run `python -m words...`, as `child_process.run_module` does."""
         parent_end, child_end = socket_pair()
 
@@ -48,7 +50,7 @@ class KeptTracer:
             wait()
 
         with closing(parent_end), closing(child_end):
-            variables = {connection_variable(os.getpid()): str(child_end.fileno())}
+            variables = {**(environment or {}), connection_variable(os.getpid()): str(child_end.fileno())}
             return run_module(
                 *words, scratch=scratch, environment=variables, wait=serve_and_wait, pass_fds=[child_end.fileno()]
             )

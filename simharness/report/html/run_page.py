@@ -114,6 +114,17 @@ def history_of(run: RunReport, kinds: KindRegistry) -> History:
     return failure_history(timeline, sample_states(run, kinds, window.start_ns, window.end_ns), run.first_failure)
 
 
+def page_and_history(run: RunReport, kinds: KindRegistry) -> tuple[str, History]:
+    """Return `draw_run` and `history_of` together, with only one run to sample the hosts' states."""
+    timeline = Timeline(run)
+    window = timeline.around(None, None)
+    samples = sample_states(run, kinds, window.start_ns, window.end_ns)
+    page = render_page(timeline, window, samples, states_of(run, kinds, samples), span=_default_span(timeline))
+    if run.first_failure is None:
+        return page, History()
+    return page, failure_history(timeline, samples, run.first_failure)
+
+
 def render_page(
     timeline: Timeline,
     window: TimeWindow,

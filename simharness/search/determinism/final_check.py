@@ -10,6 +10,7 @@ from scratch instead of resuming them from a snapshot.
 """
 
 from dataclasses import dataclass
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -18,12 +19,18 @@ from simharness.search.failures import SHARED_STATE, Failure
 from simharness.search.judge_run import check_cold, divergence_failure
 from simharness.search.known_failures import KnownFailures
 from simharness.search.loop import Searchable
+from simharness.search.options import Profile
 from simharness.search.result import DeterminismChecks
 from simharness.search.session_options import Caller, Session
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.run_context.attachments import Attachments
 from simharness.support.run_context.source_watch import require_same_sources
+
+_SKIPPED_BY_PROFILE: Final = (
+    "the profile {} does not check whether hosts share state or depend on the order of a set. "
+    "Run once without it before you trust a Pass"
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,7 +45,7 @@ class FinalCheck:
     checks: DeterminismChecks
     """Holds the largest example. Only searches with real processes under a quick profile keep its run as `reference`."""
 
-    def find_nondeterminism(self) -> Failure | None:
+    def find_nondeterminism(self, profile: Profile) -> Failure | None:
         """Rerun the largest example of the latest search, and return a failure if its events differ."""
         session = self.session
         checks = self.checks
@@ -46,6 +53,9 @@ class FinalCheck:
         if largest is None:
             return None
         reference = checks.reference
+        if reference is None and uses_own_hosts(largest) and not profile.compares_own_hosts:
+            self._note_left_out(_SKIPPED_BY_PROFILE.format(profile.name))
+            return None
         known = reference.run if reference else None
         comparison = self._compare(largest, has_failed=False, known=known, attachments=checks.largest_attachments)
         if reference and (checks.second_runs == 0 or reference.snapshots.is_reused or comparison.left_out):
@@ -75,7 +85,8 @@ class FinalCheck:
         if largest is None or not (uses_own_hosts(failure.scenario) or uses_own_hosts(largest)):
             return failure
         comparison = self._compare(failure.scenario, has_failed=failure.shown_by_file)
-        if comparison.lines or comparison.left_out or largest == failure.scenario:
+        may_try_larger = largest != failure.scenario and self.session.options.profile.compares_own_hosts
+        if comparison.lines or comparison.left_out or not may_try_larger:
             return replace(failure, differs=comparison.lines, hash_seeds=comparison.hash_seeds)
         # The sets in a shrunk example may be too small for their order to vary.
         lines = self._compare(largest, has_failed=False).lines
@@ -103,7 +114,10 @@ class FinalCheck:
             attachments=attachments,
         )
         require_same_sources()
-        self.checks.why_not_compared = comparison.left_out
-        if comparison.left_out and self.known_failures:  # a skipped check must not clear a known failure
-            self.known_failures.keep_uncompared()
+        self._note_left_out(comparison.left_out)
         return comparison
+
+    def _note_left_out(self, reason: str) -> None:
+        self.checks.why_not_compared = reason
+        if reason and self.known_failures:  # a skipped check must not clear a known failure
+            self.known_failures.keep_uncompared()

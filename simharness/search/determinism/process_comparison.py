@@ -19,11 +19,10 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from simharness.search.determinism.shared_state import shared_state
-from simharness.search.replay_commands import kinds_only_this_process_knows
 from simharness.simulator.bundle.diff import first_divergence
 from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.engine.execution import Limits
-from simharness.simulator.plugins.registry import KINDS, Kinds
+from simharness.simulator.plugins.registry import KINDS, Kinds, kinds_only_this_process_knows
 from simharness.simulator.process_formats.program_events import PROCESS_KINDS
 from simharness.simulator.run import Run, simulate
 from simharness.simulator.scenario.scenario import Scenario

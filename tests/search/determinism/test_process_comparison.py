@@ -230,3 +230,19 @@ def test_a_sweep_says_that_it_has_compared_nothing(tmp_path):
         write(tmp_path, "os.environ.get('PYTHONHASHSEED') == '1' and os.kill(os.getpid(), 9)"),
     )
     assert (done.returncode, "left out     no example was compared" in done.stdout) == (0, True), done.stdout
+
+
+@pytest.mark.nightly
+def test_the_profile_fix_says_that_it_compares_nothing(tmp_path):
+    """It also keeps a known failure that only the comparison shows."""
+    write(tmp_path, IN_SET_ORDER)
+    done = run(pytest_command("--sim-profile=fix"), tmp_path)
+    assert (done.returncode, "the profile fix does not check whether hosts" in done.stdout) == (0, True), done.stdout
+    assert run(pytest_command(), tmp_path).returncode == 1
+    assert run(pytest_command("--sim-profile=fix"), tmp_path).returncode == 1
+
+
+def test_a_new_process_does_not_import_hypothesis(tmp_path):
+    """That import took a quarter of the time of a short search."""
+    code = "import sys, simharness.search.determinism.process_comparison; sys.exit('hypothesis' in sys.modules)"
+    assert run([sys.executable, "-c", code], tmp_path).returncode == 0
