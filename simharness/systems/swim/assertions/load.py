@@ -12,7 +12,7 @@ from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion,
 
 
 class LoadBounded(SafetyAssertion, frozen=True, kw_only=True, tag="load_bounded"):
-    """In any period within the window, each peer sends at most a given multiple of the idle traffic.
+    """In any `period_ns` of the window, each peer sends at most `max_messages_factor` times the idle traffic.
 
     The idle traffic is the most that a peer sends in the period that begins at `idle_from_ns`. That
     period must end before the window. The verdict is Inconclusive if nothing is sent in it.
