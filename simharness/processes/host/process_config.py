@@ -38,7 +38,7 @@ class ProcessConfig(msgspec.Struct):
     """Whether a kill acts as a power loss, which discards unsynced data and directory entries."""
     decoder: str = ""
     """A `module:function` that describes the peer's traffic in reports, or returns None if it cannot."""
-    log_events: list[dict[str, str | int | bool]] | None = None
+    log_events: list[dict[str, str | int | bool | list[str]]] | None = None
     """Rules that turn log lines into events. Each has a `pattern` with named groups, a `kind`, and constant fields."""
     tolerate: list[str] = []
     """Failures that do not fail the run, such as `ConnectionError` with its subclasses, or `exit status 3`."""
