@@ -31,10 +31,10 @@ def entries_of(name: str) -> list[Entry]:
 
 
 def files_of(name: str) -> list[Path]:
-    """Return the sources in a folder, without what pytest and the simulator have written."""
+    """Return the sources in a folder, without what pytest, npm and the simulator have written."""
     found = []
     for directory, folders, files in os.walk(COLLECTION / name):
-        folders[:] = [folder for folder in folders if not folder.startswith((".", "__"))]
+        folders[:] = [folder for folder in folders if not folder.startswith((".", "__", "node_modules"))]
         found += [Path(directory, file) for file in files]
     return sorted(found)
 
@@ -194,6 +194,14 @@ def test_an_entry_can_need_another_python(toy: Path, capsys: pytest.CaptureFixtu
     toy.joinpath("pyproject.toml").write_text(ENTRY.replace("system =", 'python = "python3.99"\nsystem ='))
     assert command.main(["--search"]) == 1
     assert "install python3.99" in capsys.readouterr().out
+
+
+@pytest.mark.usefixtures("installed")
+def test_an_entry_can_need_npm(toy: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    toy.joinpath("package.json").write_text("{}")
+    monkeypatch.setenv("PATH", str(toy))
+    assert command.main(["--search"]) == 1
+    assert "install npm" in capsys.readouterr().out
 
 
 @pytest.mark.usefixtures("installed")

@@ -16,6 +16,14 @@ from properties.real.tables import table_of_entries
 from simharness.support.errors import InputError, UsageError
 
 
+def install(entry: Entry) -> Environment:
+    """Return an entry's environment. If its folder has a `package.json`, also install those npm packages there."""
+    venv = environment(entry.name, entry.dependencies, python=entry.python)
+    if entry.folder.joinpath("package.json").exists():
+        venv.run("npm", "npm", "install", cwd=entry.folder)
+    return venv
+
+
 def run_pytest(venv: Environment, step: str, entry: Entry, *arguments: str | Path, must_pass: bool = False) -> int:
     """Run pytest in an entry's folder, and return the number of tests. `step` names the log and report files.
 
@@ -37,13 +45,13 @@ def replay(entry: Entry) -> int:
     scenario_files = entry.files("*.toml")
     if not scenario_files:
         return 0
-    venv = environment(entry.name, entry.dependencies, python=entry.python)
+    venv = install(entry)
     return run_pytest(venv, "replay", entry, *scenario_files)
 
 
 def search(entry: Entry) -> int:
     """Check that the tests find only the failures that their markers expect. Return the number of tests."""
-    venv = environment(entry.name, entry.dependencies, python=entry.python)
+    venv = install(entry)
     return run_pytest(venv, "search", entry, "--sim-all-faults", *entry.tests)
 
 
@@ -51,7 +59,7 @@ def confirm(entry: Entry) -> int:
     """Check that each `confirm.py` reproduces its bug without the simulator. Return the number of scripts."""
     scripts = entry.files("confirm.py")
     for script in scripts:
-        venv = environment(entry.name, entry.dependencies, python=entry.python)
+        venv = install(entry)
         venv.run(f"confirm-{script.parent.name}", "python", script, cwd=entry.folder)
     return len(scripts)
 
