@@ -1,7 +1,8 @@
-"""Two iroh endpoints talk QUIC. iroh cannot bind a socket without `IP_PKTINFO`."""
+"""Real iroh endpoints talk QUIC. iroh cannot bind a socket without `IP_PKTINFO`."""
 
 import pytest
 
+from simharness.systems.swim import membership
 from tests.documents import ROOT
 from tests.processes.executable.support import needs, python, run
 
@@ -14,3 +15,10 @@ def test_datagrams_are_echoed_and_no_option_is_refused() -> None:
     assert len(ran.of("a", "Echoed")) >= 15
     assert (ran.failures(), ran.of("a", "ProgramErrorTolerated")) == ([], [])
     assert again.digest == ran.digest
+
+
+class SwimOverIroh(membership.RestartRejoins):
+    member = membership.Member(
+        "executable", config=python(str(ROOT / "properties/real/iroh/member.py")), settle_ms=20_000, max_peers=3
+    )
+    max_examples = 2
