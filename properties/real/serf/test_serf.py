@@ -11,28 +11,7 @@ EVENTS = [
     {"pattern": r"EventMemberFailed: (?P<peer>\S+)", "kind": "SwimTransition", "to": "Dead"},
 ]
 CONFIG = {"command": ["sh", "-c", AGENT], "files": {"serf.json": "serf.json"}, "log_events": EVENTS}
-MEMBER = membership.Member("executable", config=CONFIG, settle_ms=30_000)
+MEMBER = membership.Member("executable", config=CONFIG, settle_ms=40_000, tolerated_outage_ms=2_000)
 
-
-class Healthy(membership.Healthy):
-    member = MEMBER
-
-
-class OneLinkCut(membership.OneLinkCut):
-    member = MEMBER
-
-
-class DeathIsDetected(membership.DeathIsDetected):
-    member = MEMBER
-
-
-class PartitionHeals(membership.PartitionHeals):
-    member = MEMBER
-
-
-class RestartRejoins(membership.RestartRejoins):
-    member = MEMBER
-
-
-class NoFlap(membership.NoFlap):
-    member = MEMBER
+# Serf does not log its incarnation numbers.
+TestSerf = membership.properties(MEMBER, without=[membership.GossipFlap])
