@@ -5,6 +5,7 @@ import pytest
 from simharness.systems.swim import membership
 from tests.documents import ROOT
 from tests.processes.executable.support import needs, python, run
+from tests.stateful.running import explore
 
 pytestmark = [pytest.mark.slow, pytest.mark.nightly, needs(packages=("iroh",))]
 SCRIPT = str(ROOT / "tests/processes/apps/iroh_ping.py")
@@ -22,3 +23,10 @@ class SwimOverIroh(membership.RestartRejoins):
         "executable", config=python(str(ROOT / "properties/real/iroh/member.py")), settle_ms=20_000, max_peers=3
     )
     max_examples = 2
+
+
+def test_a_swim_over_iroh_takes_a_restarted_member_back() -> None:
+    result, error = explore(SwimOverIroh)
+    assert error is None
+    assert result.goals
+    assert all(result.goals.values())
