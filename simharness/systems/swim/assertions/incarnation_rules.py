@@ -28,7 +28,7 @@ class IncarnationRulesHold(SafetyAssertion, frozen=True, kw_only=True, tag="inca
 
     - Before each refutation, and since the previous one, some peer has accused the member or has failed to probe it.
     - No peer holds a member at a higher incarnation than the member has used.
-    - No peer moves a member to Alive or Suspect at a lower incarnation than it held before.
+    - No peer holds a member at a lower incarnation than it held before.
 
     The last two rules apply to transitions with the field `incarnation`. A member that has restarted is
     not judged, because the numbers from before its restart are still around. The verdict is Inconclusive if
@@ -37,6 +37,8 @@ class IncarnationRulesHold(SafetyAssertion, frozen=True, kw_only=True, tag="inca
 
     window_start_ns: int
     window_end_ns: int
+    dead_is_final: bool = False
+    """Whether Dead overrides any incarnation, as in the paper. If members can come back, an old Dead would kill them again."""
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -50,6 +52,7 @@ class _IncarnationRulesChecker(Checker):
         super().__init__()
         self._start_ns = assertion.window_start_ns
         self._end_ns = assertion.window_end_ns
+        self._dead_is_final = assertion.dead_is_final
         self._status = ClusterStatus(cluster)
         self._reported = ReportedEvents(cluster.reporters, cluster.peer_ids)
         self._restarted: set[str] = set()
@@ -59,7 +62,7 @@ class _IncarnationRulesChecker(Checker):
         self._accused: set[str] = set()
         """The members that were accused since their last refutation."""
         self._held: dict[tuple[str, str], int] = {}
-        """The latest incarnation at which an observer has held a member Alive or Suspect, by observer and member."""
+        """The latest incarnation at which an observer has held a member, by observer and member."""
         self._reports_suspicions = False
         """Whether any peer has recorded a suspicion or a failed probe. Otherwise most causes are invisible."""
         self._has_refutation = False
@@ -93,16 +96,15 @@ class _IncarnationRulesChecker(Checker):
             return
         if state == SUSPECT:
             self._reports_suspicions = True
-            is_stale = type(incarnation) is int and incarnation < self._incarnations.get(member, 0)
-            if not is_stale:
-                self._accused.add(member)
-        elif state != ALIVE:
-            self._accused.add(member)  # in the paper, Dead overrides any incarnation
-
-        if state == UNKNOWN:
-            self._held.pop((host, member), None)
-        elif state != DEAD and type(incarnation) is int:
+        is_ordered = state != UNKNOWN and not (state == DEAD and self._dead_is_final)
+        if is_ordered and type(incarnation) is int:
             self._check_held(host, member, str(state), incarnation, EvidenceRef(at_ns, "", key))
+            is_stale = incarnation < self._incarnations.get(member, 0)
+        else:
+            self._held.pop((host, member), None)
+            is_stale = False
+        if state != ALIVE and not is_stale:
+            self._accused.add(member)
 
     def _check_held(self, host: str, member: str, state: str, incarnation: int, ref: EvidenceRef) -> None:
         previous = self._held.get((host, member))

@@ -7,13 +7,16 @@ a fault in a settled cluster until the cluster is settled again. The start of th
 In general nothing is claimed during an episode, because overlapping faults can mislead any failure
 detector. The exceptions are the ways in which an episode can begin:
 
-| the episode begins with | claim, until a fault of another sort |
+| the episode begins with | claim |
 |---|---|
 | crashes and restarts | the other members stay Alive |
 | kills, with no restart | the survivors declare each killed member Dead, and do not take it back |
+| one kill, with no restart | the others are Alive one settle time after all further faults |
 | the cut of one link | all members stay Alive, thanks to indirect probes |
 | a partition into two sides | the members of each side stay Alive |
 | cuts, losses and pauses that end within the tolerated outage | no member is declared Dead |
+
+Apart from the third, these claims end when a fault of another sort begins.
 
 The assertions are derived again whenever a rule adds a fault or the shrinker changes one, so they
 hold for correct code in every scenario that the shrinker tries. Each claim depends only on the faults
@@ -27,7 +30,7 @@ from typing import Final, NamedTuple
 
 from simharness import Scenario, fault
 from simharness.extension import Assertion, Facts
-from simharness.simulator.scenario.fault_ends import leaves_fault_active
+from simharness.simulator.scenario.fault_ends import ends, leaves_fault_active
 from simharness.simulator.scenario.mutations import Cut
 from simharness.systems.swim.assertions import AllAliveAt, AllAliveThroughout, PeerDetectedDeadWithin
 from simharness.systems.swim.assertions.alive import NoneDeadThroughout
@@ -86,6 +89,7 @@ class Expectations:
             if self._member.dead_is_final and not self._is_tolerated(episode):
                 return  # members may rightly stay Dead from now on
             yield from self._after_settling(episode)
+            yield from self._with_one_member_down(episode)
 
     def _episodes(self) -> Iterator[_Episode]:
         """Split the faults into episodes. The first is the start of the run, and normally has no faults."""
@@ -104,6 +108,19 @@ class Expectations:
     def _after_settling(self, episode: _Episode) -> Iterator[Assertion]:
         if episode.settled_ns is not None:
             yield from self._stay_alive(self._peers, episode.settled_ns, episode.end_ns)
+
+    def _with_one_member_down(self, episode: _Episode) -> Iterator[Assertion]:
+        """Claim that the others recover from further faults although one member stays down.
+
+        With more members down, a restarted member might have no seed left to join.
+        """
+        first, *later = episode.faults
+        if not (isinstance(first, fault.PeerKill) and later) or episode.settled_ns is not None:
+            return
+        is_first_restarted = any(ends(mutation, first, self._facts.scenario) for mutation in later)
+        if not (is_first_restarted or leaves_fault_active(later, self._facts.scenario)):
+            settled_ns = max(mutation.over_ns() for mutation in later) + self._member.settle_ns
+            yield from self._stay_alive(self._unaffected_by([first]), settled_ns, episode.end_ns)
 
     def _during_crashes(self, episode: _Episode) -> Iterator[Assertion]:
         crashes = episode.leading(_is_crash_or_restart)

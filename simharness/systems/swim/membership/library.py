@@ -51,7 +51,9 @@ class Healthy(ScriptedProperty):
 
     @classmethod
     def _draw_faults(cls, script: Script) -> None:
-        """Add no faults."""
+        # Some runs are long, because counters wrap around and caches expire only with uptime.
+        for _ in range(script.draw(st.sampled_from((0, 4, 16)))):
+            script.settle()
 
 
 class OneLinkCut(ScriptedProperty):
@@ -172,6 +174,19 @@ class DeathAfterOutage(_RecoveryProperty):
             script.settle()
 
 
+class PartitionAfterDeath(_RecoveryProperty):
+    """A member that is down for good does not keep the others from healing a partition."""
+
+    @classmethod
+    def _draw_faults(cls, script: Script) -> None:
+        victim, peer, *_ = script.draw(st.permutations(script.peers))
+        script.wait_briefly()
+        script.crash(victim)
+        script.settle()
+        script.wait_briefly()
+        script.isolate(peer, script.pick_length_ns(LONG_PERCENTS, cls.member.settle_ns))
+
+
 class NoFlap(RuleProperty):
     """Once random faults have ended and the cluster has settled, members stop accusing each other.
 
@@ -258,12 +273,19 @@ class GossipFlap(ScriptedProperty):
         # The probe timeout is unknown, so the delays span its usual range.
         delay_ns = cls.member.settle_ns // script.draw(st.sampled_from((100, 50, 200, 25)))
         loss_ppm = script.draw(st.sampled_from((300_000, 100_000, 20_000)))
-        script.degrade_links(delay_ns=delay_ns, loss_ppm=loss_ppm, length_ns=2 * cls.member.settle_ns)
+        script.degrade_links(delay_ns=delay_ns, loss_ppm=loss_ppm, length_ns=3 * cls.member.settle_ns)
+        script.settle()
+        script.isolate(script.pick_peer(), cls.member.settle_ns // 2)  # adds rumours of death
+        script.now_ns += 3 * cls.member.settle_ns // 2
 
     @classmethod
     def _expect(cls, facts: Facts) -> Iterator[Assertion]:
         # A member may raise its incarnation for other reasons while it joins.
-        yield IncarnationRulesHold(window_start_ns=cls.member.settle_ns, window_end_ns=facts.scenario.duration_ns)
+        yield IncarnationRulesHold(
+            window_start_ns=cls.member.settle_ns,
+            window_end_ns=facts.scenario.duration_ns,
+            dead_is_final=cls.member.dead_is_final,
+        )
 
 
 class NoHeadOfLineBlocking(ScriptedProperty):

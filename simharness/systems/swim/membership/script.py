@@ -22,8 +22,8 @@ LONG_PERCENTS: Final = (100, 50, 30, 20, 10, 1)
 class Script:
     """The faults of one scenario, as they are being drawn.
 
-    It begins in a settled cluster. Each method adds its faults at `now_ns`. A method that also adds the
-    repair moves `now_ns` to that repair.
+    It begins in a settled cluster. Each method adds its faults at `now_ns`. A method that takes
+    members out and brings them back moves `now_ns` to their return.
     """
 
     def __init__(self, draw: st.DrawFn, member: Member, cluster: sim.Scenario) -> None:
@@ -98,9 +98,8 @@ class Script:
         ways[self.draw(sim.ints(0, len(ways) - 1))](peer, length_ns)
 
     def degrade_links(self, *, delay_ns: int, loss_ppm: int, length_ns: int) -> None:
-        """Make all links slow and lossy for a while."""
+        """Make all links slow and lossy for a while. Further faults can overlap, because `now_ns` stays."""
         pairs = [(link.source, link.target) for link in self._cluster.links] or permutations(self.peers, 2)
         links = tuple([LinkRef(source=source, target=target) for source, target in pairs])
         self.faults.append(fault.RelayBuffer(at_ns=self.now_ns, links=links, floor_ns=delay_ns, duration_ns=length_ns))
         self.faults.append(fault.LossBurst(at_ns=self.now_ns, links=links, prob_ppm=loss_ppm, duration_ns=length_ns))
-        self.now_ns += length_ns

@@ -19,6 +19,7 @@ _ALL: Final = (
     library.PartitionHeals,
     library.RestartRejoins,
     library.DeathAfterOutage,
+    library.PartitionAfterDeath,
     library.GossipFlap,
     library.TrafficIsBounded,
     library.NoHeadOfLineBlocking,
@@ -31,8 +32,8 @@ _ALL: Final = (
 def properties(member: Member, *, without: Collection[type[MembershipProperty]] = (), **attributes: Any) -> type:
     """Return a class with every membership property that applies to `member`. Assign it to a name in a test module.
 
-    `NoHeadOfLineBlocking` applies only with a relay. `PartitionHeals`, `RestartRejoins` and
-    `DeathAfterOutage` do not apply if Dead is final. A property that lacks its events is
+    `NoHeadOfLineBlocking` applies only with a relay. The properties about
+    members that come back do not apply if Dead is final. A property that lacks its events is
     Inconclusive, and names them.
 
     Args:

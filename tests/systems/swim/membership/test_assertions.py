@@ -46,13 +46,18 @@ def refuted():
         (refuted().holds(13, "Suspect", 2), "Fail"),
         (refuted().holds(13, "Alive", 1).holds(14, "Suspect", 0), "Fail"),
         (refuted().holds(13, "Alive", 1).holds(14, "Suspect", 0, observer="c"), "Pass"),
-        (refuted().holds(13, "Alive", 1).holds(14, "Dead", 0), "Pass"),
+        (refuted().holds(13, "Alive", 1).holds(14, "Dead", 0), "Fail"),
         (Events().bump(0, 0).bump(5, 1), "Inconclusive"),
         (Events().holds(11, "Suspect"), "Inconclusive"),
     ],
 )
 def test_incarnation_rules(run, expected):
     assert outcome(IncarnationRulesHold(window_start_ns=10, window_end_ns=50), run) == expected
+
+
+def test_a_final_death_overrides_any_incarnation():
+    run = refuted().holds(13, "Alive", 1).holds(14, "Dead", 0)
+    assert outcome(IncarnationRulesHold(window_start_ns=10, window_end_ns=50, dead_is_final=True), run) == "Pass"
 
 
 def traffic(*times_ns, size=10):

@@ -78,7 +78,8 @@ def pause(at_s, peer, length_s):
             ["cd alive 20-60", "a detected 42", "a stays dead 42-60", "b detected 42", "b stays dead 42-60"],
         ),
         ([kill(20, "a"), replace(boot(25, "a"), preserve_state=True)], ["bcd alive 20-25", "abcd alive 35-60"]),
-        ([kill(20, "a"), pause(25, "b", 1)], ["bcd alive 20-25"]),
+        ([kill(20, "a"), pause(25, "b", 1)], ["bcd alive 20-25", "bcd alive 36-60"]),
+        ([kill(20, "a"), cut(25, "b", "cd")], ["bcd alive 20-25"]),
         ([cut(20, "a", "b")], ["abcd alive 20-60", "abcd not dead 20-22"]),
         ([cut(20, "a", "bcd"), heal(22)], ["bcd alive 20-22", "abcd not dead 20-32", "abcd alive 32-60"]),
         (

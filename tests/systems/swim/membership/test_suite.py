@@ -33,7 +33,7 @@ def test_one_line_collects_all_properties_and_one_that_lacks_events_says_so(tmp_
     tmp_path.joinpath("test_swim.py").write_text(test.replace("TestSwim", "any_name"), "utf-8")
 
     output = run_pytest(tmp_path, "-q", "--sim-profile=fix", "--sim-examples=1", "-k", "Healthy or GossipFlap").stdout
-    assert "1 failed, 1 passed, 10 deselected" in output
+    assert "1 failed, 1 passed, 11 deselected" in output
     assert "a, b, c recorded no `SwimIncarnationBumped` event" in output
 
 
