@@ -11,7 +11,6 @@ from simharness.systems.swim.membership.base import MembershipProperty
 from simharness.systems.swim.membership.member import Member
 
 _ALL: Final = (
-    library.Healthy,
     library.OneLinkCut,
     library.ShortOutage,
     library.DeathIsDetected,
@@ -23,10 +22,11 @@ _ALL: Final = (
     library.GossipFlap,
     library.TrafficIsBounded,
     library.NoHeadOfLineBlocking,
+    library.Healthy,
     library.RandomFaults,
     library.NoFlap,
 )
-"""The simplest come first, so that `pytest -x` stops at the failure that is easiest to understand."""
+"""Short and simple runs come first, so that `pytest -x` soon stops at the failure that is easiest to understand."""
 
 
 def properties(member: Member, *, without: Collection[type[MembershipProperty]] = (), **attributes: Any) -> type:
