@@ -387,6 +387,8 @@ class SimulationMachine(RuleBasedStateMachine):
         else:
             # A replay applies the faults of an instant before its steps, so keep that order here.
             is_allowed = self._example.pace.allows(kind) and not self._stepper.is_after_step
+        if self.now_ns < self.faults.from_ms * NS_PER_MS:
+            return False
         return is_allowed and FAULTS[kind].possible(self.run.fault_state)
 
     def inject(self, fault: Mutation | Triggered, lasts_ms: int = 0) -> None:

@@ -131,8 +131,12 @@ def meshes(
     counts = {use_kind(peer_kind): value_of(draw, number) for peer_kind, number in numbers.items()}
     ids = peer_ids(sum(counts.values()))
     seed = draw(seeds())
-    policy = draw(links() if link is None else link)
-    relay = None if via is None else draw(via)
+    policy: object = draw(links() if link is None else link)
+    if not isinstance(policy, LinkPolicy):
+        raise ArgumentError("link", f"must be a strategy such as `sim.links()`, but it gave {shown(policy)}")
+    relay: object = None if via is None else draw(via)
+    if not isinstance(relay, RelayDecl | None):
+        raise ArgumentError("via", f"must be a strategy such as `sim.strategies.relays()`, but it gave {shown(relay)}")
     raw_config = draw(config) if isinstance(config, st.SearchStrategy) else config or {}
     tick_ns = value_of(draw, tick_ms) * NS_PER_MS
     snapshot_times_ms = range(snapshot_every_ms, snapshots_until_ms + 1, snapshot_every_ms) if snapshot_every_ms else ()

@@ -90,6 +90,10 @@ def _type_errors(machine: type) -> Iterator[str]:
         value = getattr(machine, name, None)
         if value is not None and not _is_computed(value) and not is_valid(value):
             yield f"`{name}` is {shown(value)}; it must be {expected}"
+    faults = getattr(machine, "faults", None)
+    max_ms = getattr(machine, "max_duration_ms", None)
+    if isinstance(faults, Faults) and type(max_ms) is int and faults.from_ms >= max_ms > 0:
+        yield f"`from_ms` of `faults` is {faults.from_ms}, but no fault begins after {max_ms} ms. Lower it"
 
 
 def _assertion_errors(machine: type) -> Iterator[str]:

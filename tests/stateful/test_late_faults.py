@@ -1,6 +1,7 @@
 """`sim.faults(from_ms=...)` keeps every fault injector and the shrinker away from the start of a run."""
 
 import pytest
+from hypothesis.stateful import rule
 
 import simharness as sim
 from simharness.stateful.seeded_examples import SeededExamples
@@ -21,7 +22,18 @@ def test_no_fault_begins_earlier_or_follows_an_event():
     examples = SeededExamples("late", _LateFaults)
     scenarios = [examples.example(seed).scenario for seed in range(60)]
     assert not any(scenario.triggered for scenario in scenarios)
-    assert min(fault.at_ns for scenario in scenarios for fault in scenario.mutations) == 600 * MS
+    assert min(fault.at_ns for scenario in scenarios for fault in scenario.mutations) >= 600 * MS
+
+
+def test_an_early_fault_of_a_user_does_not_enable_the_built_in_rules():
+    class WithOwnFault(_LateFaults):
+        @rule()
+        def heal_early(self):
+            self.inject(sim.fault.Heal(at_ns=self.now_ns))
+
+    examples = SeededExamples("late", WithOwnFault)
+    faults = [fault for seed in range(10) for fault in examples.example(seed).scenario.mutations]
+    assert {fault.kind for fault in faults if fault.at_ns < 600 * MS} == {"heal"}
 
 
 @pytest.mark.slow

@@ -90,7 +90,7 @@ class Policy(NamedTuple):
         only_after_events = self.only_after_events and any(aimable(kind, run.fault_state) for kind in self.kinds)
         from_ns = self.allowed.from_ms * NS_PER_MS
         spacing_ns = max(0, last_ns - from_ns) // self.spacing_divisor
-        first_ns = 0 if only_after_events else max(from_ns, spacing_ns)
+        first_ns = 0 if only_after_events else spacing_ns
         pace = Pace(run, self.kinds, first_ns=first_ns, spacing_ns=spacing_ns, last_ns=last_ns)
 
         injector: FaultInjector

@@ -30,6 +30,7 @@ SYSTEM: Final = Plugin(
         "join_sends_no_names_again": "simharness.systems.swim.assertions.traffic:join_sends_no_names_again",
         "know_each_other": "simharness.systems.swim.assertions.shared_state:KnowEachOther",
         "load_bounded": "simharness.systems.swim.assertions.load:LoadBounded",
+        "no_member_exits": "simharness.systems.swim.assertions.exits:NoMemberExits",
         "no_new_accusation": "simharness.systems.swim.assertions.accusations:NoNewAccusation",
         "none_dead_throughout": "simharness.systems.swim.assertions.alive:NoneDeadThroughout",
         "only_dead_peers_declared_dead": "simharness.systems.swim.checks:only_dead_peers_declared_dead",

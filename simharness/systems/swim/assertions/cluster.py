@@ -63,6 +63,7 @@ class Cluster:
         )
         self.peer_ids = tuple(member.id for member in self.members)
         self.reporters = tuple(member.id for member in self.members if member.kind not in _BUNDLED_KINDS)
+        self.processes = tuple(member.id for member in self.members if member.kind in _PROCESS_KINDS)
 
     def member(self, peer: str) -> MemberFacts | None:
         """Return the facts about `peer`, or None if the scenario does not declare it."""
@@ -108,7 +109,7 @@ class ClusterStatus:
 
     def __init__(self, cluster: Cluster) -> None:
         self._stages = [member.id for member in cluster.members if member.kind == "stage"]
-        self._processes = [member.id for member in cluster.members if member.kind in _PROCESS_KINDS]
+        self._processes = cluster.processes
         self._reporters = cluster.reporters
         self._memberships = {member.id: member.membership for member in cluster.members}
         # A peer can be in both sets. A resurrection removes it from both.

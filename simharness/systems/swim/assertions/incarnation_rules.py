@@ -6,6 +6,8 @@ A member that refutes twice with no accusation in between has therefore answered
 such answer is new gossip, which is how a flap sustains itself.
 """
 
+from typing import NamedTuple
+
 from simharness import Scenario
 from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion, Subscription
 from simharness.systems.swim.assertions.cluster import Cluster, ClusterStatus
@@ -45,6 +47,11 @@ class IncarnationRulesHold(SafetyAssertion, frozen=True, kw_only=True, tag="inca
         return _IncarnationRulesChecker(self, Cluster(scenario))
 
 
+class _Refutation(NamedTuple):
+    note: str
+    evidence: tuple[EvidenceRef, ...]
+
+
 class _IncarnationRulesChecker(Checker):
     """Follows all members from the start of the run, and judges the events in the window."""
 
@@ -66,6 +73,7 @@ class _IncarnationRulesChecker(Checker):
         self._reports_suspicions = False
         """Whether any peer has recorded a suspicion or a failed probe. Otherwise most causes are invisible."""
         self._has_refutation = False
+        self._first_without_cause: _Refutation | None = None
         self.wake(self._end_ns)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
@@ -129,14 +137,21 @@ class _IncarnationRulesChecker(Checker):
             return
 
         ref = EvidenceRef(at_ns, "", key)
-        if self._is_judged(at_ns, host) and self._reports_suspicions:
+        if self._is_judged(at_ns, host):
             self._has_refutation = True
             if host not in self._accused:
                 note = f"{host} raises its incarnation to {incarnation}, but nothing has accused it at {previous}"
                 earlier = [self._last_bumps[host]] if host in self._last_bumps else []
-                self._fail("refutation without a cause", note, *earlier, ref)
+                self._first_without_cause = self._first_without_cause or _Refutation(note, (*earlier, ref))
+                self._fail_without_cause()
         self._accused.discard(host)
         self._last_bumps[host] = ref
+
+    def _fail_without_cause(self) -> None:
+        """Fail for the first refutation without a cause, once it is clear that the peers do report causes."""
+        refutation = self._first_without_cause
+        if refutation is not None and self._reports_suspicions:
+            self._fail("refutation without a cause", refutation.note, *refutation.evidence)
 
     def _is_judged(self, at_ns: int, member: str) -> bool:
         return self._start_ns <= at_ns <= self._end_ns and member not in self._restarted and self.outcome is None
@@ -147,6 +162,9 @@ class _IncarnationRulesChecker(Checker):
         self.conclude("Fail", *evidence)
 
     def on_passed(self, _at_ns: int) -> None:
+        self._fail_without_cause()
+        if self.outcome is not None:
+            return
         members = sorted(self._reported.members)
         if missing := self._reported.describe_missing(INCARNATION_BUMPED, members):
             next_step = "Record it when a member starts and when it refutes. Without incarnations, leave this check out"

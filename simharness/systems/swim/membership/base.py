@@ -68,8 +68,12 @@ class MembershipProperty(sim.SimulationMachine):
         """Return what is wrong with a user's subclass, or None. `_configure` has not run yet."""
         if not isinstance(getattr(cls, "member", None), Member):
             return "set `member = membership.Member(KIND, settle_ms=...)`"
+        faults: object = cls.faults
+        if not isinstance(faults, Faults):
+            return "`faults` must be a set of faults, such as `sim.faults(sim.fault.Partition, sim.fault.Heal)`"
+        mixins = [owner for owner in cls.__mro__ if not issubclass(owner, sim.SimulationMachine)]
         for name in ("scenarios", "max_duration_ms", "quiet_ms", "step_ms"):
-            if name in vars(cls):
+            if any(name in vars(owner) for owner in (cls, *mixins)):
                 return f"remove `{name}`, which is derived from `member`"
         return cls.why_not_applicable(cls.member)
 
@@ -112,6 +116,8 @@ class RuleProperty(MembershipProperty):
     max_examples = 20
     _chosen_faults: ClassVar[Faults] = faults
     """The faults as the user has set them, before `_configure` adapts them to the member."""
+    _adapted_faults: ClassVar[Faults | None] = None
+    """The result of that. A subclass that merely inherits it starts again from `_chosen_faults`."""
     _faults_from_settle_times: ClassVar[int]
     _faults_until_settle_times: ClassVar[int]
 
@@ -123,7 +129,7 @@ class RuleProperty(MembershipProperty):
     @classmethod
     def _configure(cls) -> None:
         settle_ms = cls.member.settle_ms
-        if "faults" in vars(cls):
+        if cls.faults is not cls._adapted_faults:
             cls._chosen_faults = cls.faults
         faults = cls._chosen_faults
         if faults.duration_ms is _DEFAULT_FAULTS.duration_ms:
@@ -131,6 +137,7 @@ class RuleProperty(MembershipProperty):
         if cls._faults_from_settle_times:
             faults = faults.starting_at(max(faults.from_ms, cls._faults_from_settle_times * settle_ms))
         cls.faults = faults
+        cls._adapted_faults = faults
 
         until_ms = cls._faults_until_settle_times * settle_ms
         cls.max_duration_ms = until_ms
@@ -151,9 +158,10 @@ class ScriptedProperty(MembershipProperty):
 
     @classmethod
     def _find_mistake(cls) -> str | None:
-        if cls.faults.kinds:
+        mistake = super()._find_mistake()
+        if mistake is None and cls.faults.kinds:
             return "remove `faults`; only `RandomFaults` and `NoFlap` let you choose them"
-        return super()._find_mistake()
+        return mistake
 
     @classmethod
     def _configure(cls) -> None:

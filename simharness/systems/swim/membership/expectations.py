@@ -34,6 +34,8 @@ from simharness.simulator.scenario.fault_ends import ends, leaves_fault_active
 from simharness.simulator.scenario.mutations import Cut
 from simharness.systems.swim.assertions import AllAliveAt, AllAliveThroughout, PeerDetectedDeadWithin
 from simharness.systems.swim.assertions.alive import NoneDeadThroughout
+from simharness.systems.swim.assertions.cluster import Cluster
+from simharness.systems.swim.assertions.exits import NoMemberExits
 from simharness.systems.swim.assertions.revival import PeerStaysDead
 from simharness.systems.swim.membership.member import Member
 
@@ -77,19 +79,26 @@ class Expectations:
     def assertions(self) -> Iterator[Assertion]:
         """Yield the assertions of all episodes, in chronological order."""
         start, *episodes = self._episodes()
+        if self._member.dead_is_final and start.faults:
+            return  # members may rightly be Dead from the start
         if start.settled_ns is not None and start.settled_ns <= start.end_ns and not self._is_lossy:
             yield AllAliveAt(at_ns=start.settled_ns, peers=self._peers)
         yield from self._after_settling(start)
 
+        running_until_ns = self._facts.end_ns
         for episode in episodes:
             yield from self._during_crashes(episode)
             yield from self._deaths_are_detected(episode)
             yield from self._during_cut(episode)
             yield from self._during_short_outage(episode)
             if self._member.dead_is_final and not self._is_tolerated(episode):
-                return  # members may rightly stay Dead from now on
+                # Members may rightly stay Dead from now on, and may exit when they learn that.
+                running_until_ns = episode.last_ns_of(episode.leading(_is_kill))
+                break
             yield from self._after_settling(episode)
             yield from self._with_one_member_down(episode)
+        if Cluster(self._facts.scenario).processes:
+            yield NoMemberExits(window_end_ns=running_until_ns)
 
     def _episodes(self) -> Iterator[_Episode]:
         """Split the faults into episodes. The first is the start of the run, and normally has no faults."""
@@ -130,7 +139,7 @@ class Expectations:
 
     def _deaths_are_detected(self, episode: _Episode) -> Iterator[Assertion]:
         """Claim strong completeness (SWIM, §2): every survivor detects every crash."""
-        kills = episode.leading(lambda mutation: isinstance(mutation, fault.PeerKill))
+        kills = episode.leading(_is_kill)
         survivors = self._unaffected_by(kills)
         if not (kills and survivors):
             return
@@ -210,3 +219,7 @@ def _is_crash_or_restart(mutation: fault.Mutation) -> bool:
         # A member that keeps its memory finds that its probes have timed out, and rightly suspects others.
         return not mutation.preserve_state
     return isinstance(mutation, fault.PeerKill | fault.Restart | fault.ProcessExit)
+
+
+def _is_kill(mutation: fault.Mutation) -> bool:
+    return isinstance(mutation, fault.PeerKill)

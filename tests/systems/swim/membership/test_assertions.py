@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from simharness.systems.swim.assertions.accusations import NoNewAccusation
 from simharness.systems.swim.assertions.alive import NoneDeadThroughout
+from simharness.systems.swim.assertions.exits import NoMemberExits
 from simharness.systems.swim.assertions.incarnation_rules import IncarnationRulesHold
 from simharness.systems.swim.assertions.load import LoadBounded
 from simharness.systems.swim.assertions.revival import PeerStaysDead
@@ -41,6 +42,7 @@ def refuted():
         (refuted().holds(13, "Alive", 1).holds(14, "Dead", 1).holds(15, "Alive", 0), "Fail"),
         (refuted().holds(13, "Alive", 1).holds(14, "Unknown").holds(15, "Alive", 0), "Pass"),
         (Events().bump(0, 0).bump(12, 1), "Inconclusive"),
+        (Events().bump(0, 0).bump(12, 1).holds(20, "Suspect", 1), "Fail"),
         (refuted().bump(51, 2), "Pass"),
         (refuted().kill(13, "a").resurrect(14, "a").bump(14, 0).bump(15, 2), "Pass"),
         (refuted().holds(13, "Suspect", 2), "Fail"),
@@ -58,6 +60,21 @@ def test_incarnation_rules(run, expected):
 def test_a_final_death_overrides_any_incarnation():
     run = refuted().holds(13, "Alive", 1).holds(14, "Dead", 0)
     assert outcome(IncarnationRulesHold(window_start_ns=10, window_end_ns=50, dead_is_final=True), run) == "Pass"
+
+
+@pytest.mark.parametrize(
+    ("before", "at_ns", "expected"),
+    [
+        (Run(), 10, "Fail"),
+        (Run(), 21, "Pass"),
+        (Run().kill(5, "a"), 10, "Pass"),
+        (Run().kill(5, "b"), 10, "Fail"),
+        (Run().kill(5, "a").resurrect(6, "a"), 10, "Fail"),
+    ],
+)
+def test_no_member_exits(before, at_ns, expected):
+    run = before.event(at_ns, "a", "ProgramEnded", status=0)
+    assert outcome(NoMemberExits(window_end_ns=20), run) == expected
 
 
 def traffic(*times_ns, size=10):

@@ -107,6 +107,7 @@ def test_a_member_that_suspects_first_may_suspect_across_a_cut_link():
 def test_nothing_is_claimed_after_a_final_death():
     faults = pause(20, "a", 1), pause(35, "a", 5), kill(55, "b")
     assert claims(*faults, dead_is_final=True) == ["abcd not dead 20-31", "abcd alive 31-35"]
+    assert bind(pause(5, "a", 10), dead_is_final=True) == []
 
 
 def test_lossy_links_allow_suspicions():

@@ -59,10 +59,57 @@ def test_a_subclass_adds_assertions_and_replaces_the_member():
     assert (formed.at_ns, stable.window_start_ns, added) == (sim.NS_PER_S, sim.NS_PER_S, count)
 
 
-@pytest.mark.parametrize(("name", "value"), [("member", None), ("quiet_ms", 1), ("faults", sim.faults())])
+@pytest.mark.parametrize(
+    ("name", "value"), [("member", None), ("quiet_ms", 1), ("faults", sim.faults()), ("faults", [])]
+)
 def test_a_wrong_attribute_is_refused(name, value):
     with pytest.raises(TypeError, match=f"`{name}"):
         subclass(Healthy, **{name: value})
+
+
+def test_faults_come_from_a_mixin_and_adapt_to_each_member():
+    class Pauses:
+        faults = sim.faults(sim.fault.PeerPause)
+
+    parent = type("Parent", (Pauses, membership.RandomFaults), {"__module__": __name__, "member": MEMBER})
+    child = subclass(parent, member=Member("swim", settle_ms=1_000))
+    assert (parent.faults.kinds, parent.faults.from_ms) == (("peer_pause",), 15_000)
+    assert (subclass(membership.NoFlap).faults.from_ms, child.faults.from_ms) == (0, 1_000)
+    with pytest.raises(TypeError, match="`from_ms` of `faults` is 60000"):
+        subclass(membership.RandomFaults, faults=sim.faults(from_ms=60_000))
+
+
+@pytest.mark.parametrize(("name", "strategy"), [("link", sim.strategies.relays()), ("via", sim.links())])
+def test_a_strategy_of_the_wrong_values_is_refused(name, strategy):
+    machine = subclass(Healthy, member=Member("swim", settle_ms=1_000, **{name: strategy}))
+    with pytest.raises(InputError, match="must be a strategy such as"):
+        SeededExamples("example", machine).example(0)
+
+
+TWO_MEMBERS = """
+from simharness.systems.swim import membership
+
+CONFIG = {"entry": "agent", "env": {"UPTIME": "1.5"}}
+TestExits = membership.properties(membership.Member("program", config=CONFIG, settle_ms=1_000, tolerated_outage_ms=1))
+TestGood = membership.properties(membership.Member("swim", settle_ms=5_000, tolerated_outage_ms=1))
+"""
+AGENT = """
+import json, os, time
+
+for peer in os.environ["PEERS"].split(","):
+    print(json.dumps({"kind": "SwimTransition", "peer": peer, "to": "Alive"}))
+time.sleep(float(os.environ["UPTIME"]))
+"""
+
+
+@pytest.mark.slow
+def test_members_that_exit_fail_and_a_second_member_keeps_that_known_failure(tmp_path):
+    tmp_path.joinpath("test_two.py").write_text(TWO_MEMBERS, "utf-8")
+    tmp_path.joinpath("agent.py").write_text(AGENT, "utf-8")
+    output = run_pytest(tmp_path, "-q", "--sim-profile=fix", "--sim-examples=1", "-k", "Healthy").stdout
+    assert "no_member_exits" in output
+    assert "1 failed, 1 passed" in output
+    assert len(list(tmp_path.glob(".simharness/known/*"))) == 1
 
 
 def test_a_property_that_does_not_apply_is_refused():
