@@ -1,4 +1,4 @@
-"""The assertion `incarnation_rules_hold`, which checks how members use incarnation numbers (SWIM paper, §4.2).
+"""The assertion `incarnation_rules_hold`, which checks how members use incarnation numbers (SWIM paper, section 4.2).
 
 A member *refutes* an accusation by raising its own incarnation number. That makes all earlier
 accusations stale. A new accusation must name the new number, so it can only be made after the refutation.

@@ -1,6 +1,6 @@
 """The assertion `load_bounded`, which compares the traffic of each peer with the idle traffic of the same run.
 
-SWIM's load per member is constant, whatever has happened before (SWIM paper, §3.1 and §4.1). The
+SWIM's load per member is constant, whatever has happened before (SWIM paper, sections 3.1 and 4.1). The
 constant differs between implementations, so it is measured.
 """
 
@@ -98,10 +98,9 @@ class _LoadBoundedChecker(Checker):
     def _describe(self, load: _Load) -> str:
         elapsed_ms = (load.times_ns[-1] - load.times_ns[0]) // NS_PER_MS
         period_ms = self._assertion.period_ns // NS_PER_MS
-        return (
-            f"sent {load.messages:,} messages with {load.bytes:,} bytes in the last {elapsed_ms:,} ms. When idle, "
-            f"no peer sent more than {self._idle_messages:,} messages or {self._idle_bytes:,} bytes in {period_ms:,} ms"
-        )
+        recent = f"{load.messages:,} messages with {load.bytes:,} bytes in the last {elapsed_ms:,} ms"
+        idle = f"{self._idle_messages:,} messages or {self._idle_bytes:,} bytes in {period_ms:,} ms"
+        return f"sent {recent}. When idle, no peer sent more than {idle}"
 
     def on_passed(self, _at_ns: int) -> None:
         if self._idle_messages:

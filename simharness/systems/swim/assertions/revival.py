@@ -19,7 +19,7 @@ class PeerStaysDead(SafetyAssertion, frozen=True, kw_only=True, tag="peer_stays_
     no_revival_from_ns: int | None = None
     """From this earlier time on, an observer that has accused the peer must not hold it Alive again.
 
-    Only the peer itself can refute an accusation (SWIM paper, §4.2), so this is the time of its crash.
+    Only the peer itself can refute an accusation (SWIM paper, section 4.2), so this is the time of its crash.
     """
 
     def presumed_peer(self) -> str:

@@ -138,7 +138,7 @@ class Expectations:
             yield from self._stay_alive(self._unaffected_by(crashes), crashes[0].at_ns, until_ns)
 
     def _deaths_are_detected(self, episode: _Episode) -> Iterator[Assertion]:
-        """Claim strong completeness (SWIM, §2): every survivor detects every crash."""
+        """Claim strong completeness (SWIM paper, section 2): every survivor detects every crash."""
         kills = episode.leading(_is_kill)
         survivors = self._unaffected_by(kills)
         if not (kills and survivors):
@@ -173,7 +173,7 @@ class Expectations:
             yield from self._stay_alive(cut.peers_b, cut.at_ns, until_ns)
 
     def _during_short_outage(self, episode: _Episode) -> Iterator[Assertion]:
-        """Claim accuracy (SWIM, §4.2): a suspicion that is refuted in time does not become a death."""
+        """Claim accuracy (SWIM paper, section 4.2): a suspicion that is refuted in time does not become a death."""
         start_ns = episode.faults[0].at_ns
         outages = self._short_outages(episode)
         until_ns = episode.last_ns_of(outages)

@@ -20,7 +20,7 @@ LONG_PERCENTS: Final = (100, 50, 30, 20, 10, 1)
 
 
 class Script:
-    """The faults of one scenario, as they are being drawn.
+    """Builds the list of faults of one scenario.
 
     It begins in a settled cluster. Each method adds its faults at `now_ns`. A method that takes
     members out and brings them back moves `now_ns` to their return.

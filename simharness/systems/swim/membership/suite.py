@@ -49,13 +49,7 @@ def properties(member: Member, *, without: Collection[type[MembershipProperty]] 
         >>> MEMBER = membership.Member("swim", settle_ms=30_000)
         >>> TestSwim = membership.properties(MEMBER, without=[membership.ShortOutage], max_examples=5)
     """
-    given: object = member
-    if not isinstance(given, Member):
-        raise ArgumentError("membership.properties(member)", f"must be a `membership.Member`, not {shown(given)}")
-    if not (isinstance(without, Collection) and all(item in _ALL for item in without)):
-        rule = f"must list properties such as `[membership.GossipFlap]`, not {shown(without)}"
-        raise ArgumentError("membership.properties(without)", rule)
-
+    _check_arguments(member, without)
     # pytest collects a property only in the module that defines it.
     module = sys._getframe(1).f_globals["__name__"]  # noqa: SLF001  # as `collections.namedtuple` does
     namespace: dict[str, Any] = {"__module__": module, "__test__": True}
@@ -68,3 +62,11 @@ def properties(member: Member, *, without: Collection[type[MembershipProperty]] 
         except TypeError as mistake:
             raise ArgumentError("membership.properties", str(mistake)) from None
     return type("MembershipProperties", (), namespace)
+
+
+def _check_arguments(member: object, without: object) -> None:
+    if not isinstance(member, Member):
+        raise ArgumentError("membership.properties(member)", f"must be a `membership.Member`, not {shown(member)}")
+    if not (isinstance(without, Collection) and all(item in _ALL for item in without)):
+        rule = f"must list properties such as `[membership.GossipFlap]`, not {shown(without)}"
+        raise ArgumentError("membership.properties(without)", rule)
