@@ -284,3 +284,14 @@ def test_an_entry_without_an_accepted_file_fails_only_if_named(capsys: pytest.Ca
     assert command.main(["--all-patches"]) == 0
     assert command.main(["--all-patches", "toy"]) == 1
     assert "no test has an .accepted.toml file" in capsys.readouterr().out
+
+
+def test_a_patched_file_loses_its_bytecode(tmp_path: Path) -> None:
+    cache = tmp_path / "library/__pycache__"
+    cache.mkdir(parents=True)
+    for name in ("worker", "other"):
+        cache.joinpath(f"{name}.cpython-311.pyc").touch()
+    patch = tmp_path / "fix.patch"
+    patch.write_text("--- a/library/worker.py\n+++ b/library/worker.py\n")
+    environments.remove_bytecode(patch, tmp_path)
+    assert [path.name for path in cache.iterdir()] == ["other.cpython-311.pyc"]

@@ -5,6 +5,7 @@ environment stores the *recipe* that it was built from, and is rebuilt when the 
 """
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -92,5 +93,18 @@ def _build(
         venv.run("pip", "python", "-m", "pip", "install", *dependencies)
     for patch in patches:
         venv.run("patch", "patch", "--force", "--strip=1", f"--input={patch}", cwd=venv.packages)
+        remove_bytecode(patch, venv.packages)
     recipe_file.write_text(recipe, "utf-8")  # last, so that an interrupted installation is not reused
     return venv
+
+
+def remove_bytecode(patch: Path, packages: Path) -> None:
+    """Remove the bytecode of the files that a patch changes.
+
+    Python compares only a source's size and the second of its last change. So it ignores a patch
+    that keeps the size and is applied right after the installation.
+    """
+    for name in re.findall(r"^\+\+\+ [^/]*/(\S+)", patch.read_text("utf-8"), re.MULTILINE):
+        source = packages / name
+        for bytecode in source.parent.glob(f"__pycache__/{source.stem}.*.pyc"):
+            bytecode.unlink()

@@ -97,8 +97,11 @@ def test_known_failures_run_first_in_another_checkout(first: Path, tmp_path: Pat
     shutil.copytree(first / ".simharness/known", second / ".simharness/known")
     text = in_ci(second, "--sim-profile=ci").stdout
     assert text.count("To forget it, remove .simharness/known/") == 2, text
-    passed, *failed = named_files(first)
-    assert named_files(second) == [*failed, passed]
+    passed, steps, web = named_files(first)
+    steps_again, web_again, passed_again = named_files(second)
+    assert (steps_again, passed_again) == (steps, passed)
+    # The replay of a service test adds the assertion `test_applies`, so its folder has another hash.
+    assert str(web_again).rpartition("-")[0] == str(web).rpartition("-")[0]
 
 
 def test_a_copied_file_is_a_regression_test(first: Path, tmp_path: Path) -> None:

@@ -380,7 +380,7 @@ def test_sigterm_interrupts_while_a_report_is_written():
 @pytest.mark.slow
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM])
 def test_an_interrupted_session_leaves_nothing_half_written(tmp_path, how):
-    """Ctrl-C and SIGTERM: the folder that was finished stays whole, the other has only its scenario, no temporary file is left."""
+    """Ctrl-C and SIGTERM: the folder that was finished stays whole, the other has only its scenarios, no temporary file is left."""
     place = project(tmp_path, test_slow=SLOW.format(property=STREAM_PROPERTY))
     process = subprocess.Popen(
         pytest_command("-s", "-q"),
@@ -400,7 +400,8 @@ def test_an_interrupted_session_leaves_nothing_half_written(tmp_path, how):
     names = [path for path in left if re.fullmatch(r"\.simharness/failures/[^/]+", path)]
     whole, first = names
     assert f"{whole}/bundle/verdicts.json" in left
-    assert [path for path in left if path.startswith(f"{first}/")] == [f"{first}/report.md", f"{first}/scenario.toml"]
+    files = [path.removeprefix(f"{first}/") for path in left if path.startswith(f"{first}/")]
+    assert files == ["report.md", "scenario.toml", "smaller.toml"]
     assert not [path for path in left if "partial" in path or path.endswith(".fresh")]
 
 
