@@ -29,7 +29,7 @@ class Script:
     def __init__(self, draw: st.DrawFn, member: Member, cluster: sim.Scenario) -> None:
         self.draw = draw
         self.member = member
-        self.peers = cluster.host_ids
+        self.peers = tuple([peer.id for peer in cluster.peers])
         self._cluster = cluster
         self.faults: list[fault.Mutation] = []
         self.now_ns = member.settle_ns

@@ -106,10 +106,14 @@ def test_a_member_may_declare_that_dead_is_final():
 
 
 @pytest.mark.slow
-def test_lossy_links_raise_no_false_alarm():
-    link = sim.links(latency_ms=80, jitter_ms=20, loss_ppm=50_000)
-    for name, machine in properties_of(variant("correct"), link=link).items():
-        assert not failed_kinds(machine, examples=1), name
+@pytest.mark.parametrize(
+    "network",
+    [{"link": sim.links(latency_ms=80, jitter_ms=20, loss_ppm=50_000)}, {"via": sim.strategies.relays()}],
+    ids=["lossy links", "relay"],
+)
+def test_another_network_raises_no_false_alarm(network):
+    for name, machine in properties_of(variant("correct"), **network).items():
+        assert not failed_kinds(machine, examples=2), name
 
 
 @pytest.mark.parametrize(
