@@ -284,7 +284,8 @@ def test_the_documented_ranges():
     )
     rows = re.findall(r"^\| `(\w+)` \| (\S+) \| (\S+) \| ", text, re.MULTILINE)
     drawn = {}
-    for name in set(Faults.__struct_fields__) - {"kinds", "peers", "is_default", "events", "leader", "is_limited"}:
+    not_drawn = {"kinds", "peers", "is_default", "events", "leader", "is_limited", "from_ms"}
+    for name in set(Faults.__struct_fields__) - not_drawn:
         values = _by_first_draw(getattr(faults(), name))  # the ends of a range are favoured, so they take one draw
         drawn[name] = (f"{min(values):,}", f"{max(values):,}") if type(values[0]) is int else ("false", "true")
     assert {name: (low, high) for name, low, high in rows} == drawn

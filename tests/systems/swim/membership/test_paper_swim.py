@@ -99,7 +99,7 @@ def test_a_member_may_declare_that_it_suspects_first():
 
 @pytest.mark.slow
 def test_a_member_may_declare_that_dead_is_final():
-    assert failed_kinds(properties_of(NEVER_FORGIVES)["PartitionHeals"], examples=2)
+    assert failed_kinds(properties_of(NEVER_FORGIVES)["PartitionHeals"], examples=6)
     remaining = properties_of(NEVER_FORGIVES, dead_is_final=True)
     assert "PartitionHeals" not in remaining
     assert not failed_kinds(remaining["RandomFaults"], examples=4)
