@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from simharness.cli.default_paths import PICTURE_MARK, default_name
-from simharness.report.html.run_page import draw_run
+from simharness.report.html.run_page import RunPage
 from simharness.report.story.run_report import RunReport
 from simharness.simulator.bundle.files import check_output_file, write_file
 from simharness.simulator.plugins.registry import Kinds
@@ -41,7 +41,7 @@ def write_failure_page(path: Path, record: Callable[[], RunReport], kinds: Kinds
     """
     try:
         _check_may_overwrite(path)
-        write_file(path, draw_run(record(), kinds).encode())
+        write_file(path, RunPage(record(), kinds).html().encode())
     except RefusedError as error:
         return f"not written: {error.problems[0].file}: {error.problems[0].rule}"
     except EngineAbort as abort:  # a host recorded a value that cannot be serialised

@@ -55,7 +55,7 @@ def watch(owner, name):
 
 for name in ("step", "searching", "failed", "shrinking", "shrunk"):
     watch(Observer, name)
-watch(judge_run, "rerun_and_diff"), watch(artefacts, "page_and_history"), watch(WorkerProcess, "send")
+watch(judge_run, "rerun_and_diff"), watch(artefacts, "RunPage"), watch(WorkerProcess, "send")
 """
 """Stops the session at a call, until Ctrl-C. At "ready", the services of a run are alive."""
 
@@ -141,7 +141,7 @@ def test_an_interrupted_set_up_keeps_only_its_finished_steps(tmp_path):
 @pytest.mark.parametrize(
     ("when", "has_page"),
     [
-        pytest.param("'page_and_history' in calls", False, id="page"),
+        pytest.param("'RunPage' in calls", False, id="page"),
         pytest.param("'rerun_and_diff' in calls and calls[-1] == 'ready'", True, id="second run"),
     ],
 )
@@ -158,7 +158,7 @@ def test_the_first_failure_is_reported_and_known(tmp_path, when, has_page):
         pytest.param(
             "calls.count('shrinking') == 12", "shrinking stopped early. To continue:", "/view.html", id="shrinking"
         ),
-        pytest.param("'page_and_history' in calls", "/smaller.toml", "simharness view ", id="page"),
+        pytest.param("'RunPage' in calls", "/smaller.toml", "simharness view ", id="page"),
     ],
 )
 def test_what_shrinking_has_found_is_kept(tmp_path, when, line, page):

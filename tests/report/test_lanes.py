@@ -10,7 +10,7 @@ import pytest
 
 from simharness.report.html import lanes
 from simharness.report.html.lanes import LaneLayout
-from simharness.report.html.run_page import draw_run
+from simharness.report.html.run_page import RunPage
 from simharness.report.story.fault_spans import FaultSpan
 from simharness.report.story.run_report import record_run
 from simharness.simulator.plugins.registry import Kinds
@@ -41,7 +41,7 @@ def test_each_message_is_in_one_part(monkeypatch: pytest.MonkeyPatch) -> None:
     """The parts follow one another. With a lower limit, those around the failure stay, and the page names their times."""
     scenario = loads(TWO_CUTS.replace("duration_ns = 1_000", "duration_ns = 60_000"), Kinds())
     view, _ = record_run(scenario, Kinds(), "")
-    whole = draw_run(view, Kinds())
+    whole = RunPage(view, Kinds()).html()
     parts = parts_of(whole)
     assert len(parts) > 2
     assert all(one[1] == pytest.approx(two[0]) for one, two in itertools.pairwise(parts))
@@ -49,6 +49,6 @@ def test_each_message_is_in_one_part(monkeypatch: pytest.MonkeyPatch) -> None:
     assert sorted(f"{at} s" for at in sent) == sorted(seconds(message.sent_at_ns) for message in view.messages)
     assert "This page holds" not in whole
     monkeypatch.setattr(lanes, "_MAX_RECORDS", 100)
-    less = draw_run(view, Kinds())
+    less = RunPage(view, Kinds()).html()
     assert len(parts_of(less)) < len(parts)
     assert "This page holds" in less

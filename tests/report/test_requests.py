@@ -1,7 +1,7 @@
 """Which requests the list of what led to a failure shows."""
 
 from simharness.processes.program.kind import KIND
-from simharness.report.html.run_page import draw_run, history_of
+from simharness.report.html.run_page import RunPage, history_of
 from simharness.report.story.failure_history import history_lines
 from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.timeline import Timeline
@@ -98,7 +98,7 @@ def test_what_drivers_send_is_shown_only_if_it_fails_after_the_start():
         "60.000 s test: assert 2 == 1",
         "(3 more rows are left out. See the run page.)",
     ]
-    page = draw_run(run_of(requests), KINDS)
+    page = RunPage(run_of(requests), KINDS).html()
     assert "tx1 ROLLBACK -&gt; OK" in page
     assert "3 more rows are left out." in page
 

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.report.html.run_page import draw_run
+from simharness.report.html.run_page import RunPage
 from simharness.report.story.run_report import FailedCheck, record_run
 from simharness.simulator.plugins.registry import Kinds
 from simharness.support.units import NS_PER_S
@@ -66,7 +66,7 @@ def test_the_diagram_opens_on_the_span_from_the_fault_to_the_failure(
     scenario = sim.load(ROOT / "scenarios/raft/healthy.toml")
     run, _ = record_run(replace(scenario, duration_ns=(seconds + 9) * NS_PER_S, mutations=(crash,)), Kinds(), "")
     run = run._replace(failures=[FailedCheck("late", "", seconds * NS_PER_S, [])])
-    tmp_path.joinpath("x.html").write_text(draw_run(run, Kinds()), "utf-8")
+    tmp_path.joinpath("x.html").write_text(RunPage(run, Kinds()).html(), "utf-8")
     visit.open(tmp_path / "x.html")
     box, fault, failure = (visit.page.locator(name).first.bounding_box() for name in (".diagram", ".band", ".failed"))
     assert 0 < (fault["x"] - box["x"]) / box["width"] < 0.4 < (failure["x"] - box["x"]) / box["width"] < 1

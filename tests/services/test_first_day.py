@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.pytest_plugin.progress import _describe_size
-from simharness.report.html.run_page import draw_run, history_of
+from simharness.report.html.run_page import RunPage, history_of
 from simharness.report.story.run_report import record_run
 from simharness.report.story.timeline import Timeline
 from simharness.search.judge_run import judge_first_run, run_example
@@ -70,7 +70,7 @@ def test_the_page_counts_names_and_shows_an_injected_reset() -> None:
         mutation=sim.fault.ConnectionReset(peer="test", other="api"),
     )
     run, _ = record_run(replace(scenario_of(first_day.adds_twice), triggered=(reset,)), KINDS, replay="")
-    page = draw_run(run, KINDS)
+    page = RunPage(run, KINDS).html()
     assert ", 1 fault, " in page
     assert "connection_reset hits api:80" in page.partition("What broke")[2].partition("</section>")[0]
     assert "the injected reset loses the reply" in page

@@ -11,7 +11,7 @@ from simharness.cli import arguments, formatting
 from simharness.cli.exit_codes import PASSED
 from simharness.cli.progress import ThrottledStatus, show_status
 from simharness.cli.view_files import page_path
-from simharness.report.html.run_page import draw_run, history_of
+from simharness.report.html.run_page import RunPage
 from simharness.report.story.causes import describe_certainty, describe_failing_seeds, needed_faults, unneeded_faults
 from simharness.report.story.failure_history import History, cluster_lines, history_lines
 from simharness.report.story.run_report import record_run
@@ -54,9 +54,10 @@ def run(args: argparse.Namespace) -> int:
     if args.seed is not None:
         replay_command += ["--seed", str(args.seed)]
     run_report, _ = record_run(scenario, kinds, shlex.join(replay_command))
-    write_file(out, draw_run(run_report, kinds, explanation=explanation).encode())
+    run_page = RunPage(run_report, kinds)
+    write_file(out, run_page.html(explanation=explanation).encode())
 
-    history = history_of(run_report, kinds)
+    history = run_page.history()
     proof = None if run_report.first_failure is None else run_report.first_failure.proof
     page = printable(str(out))
     if args.json:

@@ -15,7 +15,7 @@ from simharness.cli import arguments
 from simharness.cli.exit_codes import PASSED
 from simharness.cli.formatting import print_json
 from simharness.cli.view_files import page_path
-from simharness.report.html.run_page import draw_run
+from simharness.report.html.run_page import RunPage
 from simharness.report.story.live_report import read_live_run
 from simharness.report.story.run_report import RunReport, record_run
 from simharness.simulator.bundle.files import write_file
@@ -66,16 +66,8 @@ def run(args: argparse.Namespace) -> int:
         raise UsageError("--from", f"must be earlier than the end of the run, {seconds(run_report.end_ns)}")
 
     end_ns = None if args.end is None else min(args.end, run_report.end_ns)
-    content = draw_run(
-        run_report,
-        kinds,
-        fields=args.field,
-        alone=out.suffix == ".svg",
-        only=args.peer,
-        start_ns=args.start,
-        end_ns=end_ns,
-        segments=args.segments,
-    )
+    page = RunPage(run_report, kinds, start_ns=args.start, end_ns=end_ns, only=args.peer, segments=args.segments)
+    content = page.svg() if out.suffix == ".svg" else page.html(args.field)
     write_file(out, content.encode())
     if args.open:
         webbrowser.open(out.resolve().as_uri())

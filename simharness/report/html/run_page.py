@@ -37,19 +37,8 @@ _MAX_FIELDS: Final = 6
 _MAX_REQUESTS: Final = 2_000
 
 
-def draw_run(
-    run: RunReport,
-    kinds: KindRegistry,
-    *,
-    start_ns: int | None = None,
-    end_ns: int | None = None,
-    only: Sequence[str] = (),
-    fields: Sequence[str] = (),
-    explanation: Explanation | None = None,
-    alone: bool = False,
-    segments: bool = False,
-) -> str:
-    """Return the page of a run, or the picture `alone` as an SVG file.
+class RunPage:
+    """The page of a run, and its parts. They share the hosts' states, which take another run to sample.
 
     Args:
         run: The run.
@@ -57,23 +46,55 @@ def draw_run(
         start_ns: The start of the time span that is shown first. By default, it is chosen automatically.
         end_ns: The end of that span.
         only: If not empty, show only the messages and events of these peers.
-        fields: The snapshot fields to chart. By default, the first few fields that change.
-        explanation: Which faults the failure needs, and when it became certain.
-        alone: Whether to return the picture without the page.
         segments: Whether to show TCP segments without a whole message.
-
-    Raises:
-        UsageError: If one of the `fields` never changes, or does not exist.
     """
-    timeline = Timeline(run, only, segments=segments)
-    window = timeline.around(start_ns, end_ns)
-    samples = sample_states(run, kinds, window.start_ns, window.end_ns)
-    states = states_of(run, kinds, samples)
-    if alone:
-        picture = window_picture(window, states, Palette(), run.first_failure, width=_SVG_FILE_WIDTH)
+
+    def __init__(
+        self,
+        run: RunReport,
+        kinds: KindRegistry,
+        *,
+        start_ns: int | None = None,
+        end_ns: int | None = None,
+        only: Sequence[str] = (),
+        segments: bool = False,
+    ) -> None:
+        self._run = run
+        self._kinds = kinds
+        self._has_chosen_span = start_ns is not None or end_ns is not None
+        self._timeline = Timeline(run, only, segments=segments)
+        self._window = self._timeline.around(start_ns, end_ns)
+        self._samples = sample_states(run, kinds, self._window.start_ns, self._window.end_ns)
+
+    def html(self, fields: Sequence[str] = (), explanation: Explanation | None = None) -> str:
+        """Return the whole page.
+
+        Args:
+            fields: The snapshot fields to chart. By default, the first few fields that change.
+            explanation: Which faults the failure needs, and when it became certain.
+
+        Raises:
+            UsageError: If one of the `fields` never changes, or does not exist.
+        """
+        states = states_of(self._run, self._kinds, self._samples)
+        span = None if self._has_chosen_span else _default_span(self._timeline)
+        return render_page(self._timeline, self._window, self._samples, states, fields, explanation, span=span)
+
+    def svg(self) -> str:
+        """Return only the picture, as an SVG file."""
+        states = states_of(self._run, self._kinds, self._samples)
+        picture = window_picture(self._window, states, Palette(), self._run.first_failure, width=_SVG_FILE_WIDTH)
         return render("lanes.svg", picture=picture, seconds=seconds)
-    span = _default_span(timeline) if start_ns is None and end_ns is None else None
-    return render_page(timeline, window, samples, states, fields, explanation, span=span)
+
+    def history(self) -> History:
+        """Return the list "What led to it". It is empty if nothing has failed."""
+        failure = self._run.first_failure
+        return History() if failure is None else failure_history(self._timeline, self._samples, failure)
+
+
+def history_of(run: RunReport, kinds: KindRegistry) -> History:
+    """Return only `RunPage.history`. If nothing has failed, the run is not repeated."""
+    return History() if run.first_failure is None else RunPage(run, kinds).history()
 
 
 def _default_span(timeline: Timeline) -> tuple[int, int] | None:
@@ -103,26 +124,6 @@ def _opening_part(timeline: Timeline, window: TimeWindow, span: tuple[int, int] 
         if is_complete and len(span_window.messages) <= _MAX_OPENING_MESSAGES:
             return span_window, _WIDTH
     return window, max(_WIDTH, _PIXELS_PER_MESSAGE * len(window.messages))
-
-
-def history_of(run: RunReport, kinds: KindRegistry) -> History:
-    """Return what the page lists under "What led to it". It is empty if nothing has failed."""
-    if run.first_failure is None:
-        return History()
-    timeline = Timeline(run)
-    window = timeline.around(None, None)
-    return failure_history(timeline, sample_states(run, kinds, window.start_ns, window.end_ns), run.first_failure)
-
-
-def page_and_history(run: RunReport, kinds: KindRegistry) -> tuple[str, History]:
-    """Return `draw_run` and `history_of` together, with only one run to sample the hosts' states."""
-    timeline = Timeline(run)
-    window = timeline.around(None, None)
-    samples = sample_states(run, kinds, window.start_ns, window.end_ns)
-    page = render_page(timeline, window, samples, states_of(run, kinds, samples), span=_default_span(timeline))
-    if run.first_failure is None:
-        return page, History()
-    return page, failure_history(timeline, samples, run.first_failure)
 
 
 def render_page(
