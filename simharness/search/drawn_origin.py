@@ -55,7 +55,7 @@ from simharness.simulator.scenario.mutations import (
     mutation_of,
 )
 from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits, faults_of
-from simharness.support.units import NS_PER_MS, U63_MAX
+from simharness.support.units import U63_MAX
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -222,8 +222,7 @@ class DrawnOrigin(Origin):
         """Tell whether the rules could inject the faults of a scenario. The loader checks that their targets exist."""
         if scenario.relays != self.base.relays and RelayCapacityChange in map(type, scenario.mutations):
             return False  # the end of such a fault restores the capacities of the old relay
-        from_ns = self.faults.from_ms * NS_PER_MS
-        if any(mutation_of(fault).at_ns < from_ns for fault in self._rule_faults(scenario)):
+        if any(mutation_of(fault).at_ns < self.faults.from_ns for fault in self._rule_faults(scenario)):
             return False
         targets = self.faults.peers
         if targets and not any(peer.id in targets or peer.kind in targets for peer in scenario.peers):

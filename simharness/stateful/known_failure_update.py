@@ -41,7 +41,6 @@ from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.simulator.scenario_files.emit import emit
 from simharness.stateful.machine_example import Property
 from simharness.stateful.steps.rules_hold import RulesHold
-from simharness.support.units import NS_PER_MS
 
 
 def update_for_property(machine: Property, saved: Scenario, provenance: Provenance | None) -> Scenario:
@@ -112,7 +111,7 @@ def _is_forbidden(entry: Mutation | Triggered, allowed: Faults, base: Scenario, 
         return False  # the setting does not limit scripted faults or the user's own rules
     if fault.is_end(base):
         return False  # a repair, such as `Heal`, is removed only together with its fault
-    if kind_of(fault) not in allowed.kinds or fault.at_ns < allowed.from_ms * NS_PER_MS:
+    if kind_of(fault) not in allowed.kinds or fault.at_ns < allowed.from_ns:
         return True
 
     allows_all_peers = not allowed.peers

@@ -387,7 +387,7 @@ class SimulationMachine(RuleBasedStateMachine):
         else:
             # A replay applies the faults of an instant before its steps, so keep that order here.
             is_allowed = self._example.pace.allows(kind) and not self._stepper.is_after_step
-        if self.now_ns < self.faults.from_ms * NS_PER_MS:
+        if self.now_ns < self.faults.from_ns:
             return False
         return is_allowed and FAULTS[kind].possible(self.run.fault_state)
 

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from simharness.search.draws.numbers import favouring, ints, logarithmic, pick, pool
 from simharness.simulator.scenario.mutations import Recovery, kinds_in
 from simharness.support.errors import ArgumentError
-from simharness.support.units import PPM
+from simharness.support.units import NS_PER_MS, PPM
 
 _MANY_KINDS: Final = 4
 """With more kinds than this, `subsets` favours small subsets."""
@@ -84,6 +84,11 @@ class Faults(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the test has limited all durations, so that each lasting fault needs an end in time."""
     from_ms: int = 0
     """The earliest time of a fault."""
+
+    @property
+    def from_ns(self) -> int:
+        """`from_ms` in nanoseconds."""
+        return self.from_ms * NS_PER_MS
 
     @property
     def has_triggers(self) -> bool:

@@ -28,7 +28,6 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.stateful.fault_injectors.after_events import AfterEventsInjector, aimable
 from simharness.stateful.fault_injectors.drawn_times import DrawnTimesInjector, Pace
 from simharness.stateful.fault_injectors.subject import PropertySubject
-from simharness.support.units import NS_PER_MS
 
 _SPACING_DIVISORS: Final = st.sampled_from((2, 4, 8, 16, 1_000))
 """Small values leave the system time to work between faults. Large values make faults overlap."""
@@ -88,8 +87,7 @@ class Policy(NamedTuple):
     ) -> tuple[FaultInjector, Pace]:
         """Create the injector and the rate limit for a new run. The other arguments are those of `PropertySubject`."""
         only_after_events = self.only_after_events and any(aimable(kind, run.fault_state) for kind in self.kinds)
-        from_ns = self.allowed.from_ms * NS_PER_MS
-        spacing_ns = max(0, last_ns - from_ns) // self.spacing_divisor
+        spacing_ns = max(0, last_ns - self.allowed.from_ns) // self.spacing_divisor
         first_ns = 0 if only_after_events else spacing_ns
         pace = Pace(run, self.kinds, first_ns=first_ns, spacing_ns=spacing_ns, last_ns=last_ns)
 
@@ -105,7 +103,7 @@ class Policy(NamedTuple):
         if self.while_working:
             injector = WhileWorkingInjector(run, draws, self.while_working, self.allowed, last_ns)
 
-        if not from_ns and any(peer.kind in PROCESS_KINDS for peer in run.base.peers):
+        if not self.allowed.from_ms and any(peer.kind in PROCESS_KINDS for peer in run.base.peers):
             self._inject_startup_faults(draws, run, last_ns)
         return injector, pace
 

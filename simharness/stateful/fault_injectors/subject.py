@@ -41,13 +41,12 @@ class PropertySubject:
         self._name_leader = name_leader
         self._deliveries = run.delays.deliveries
         self._leaders = Leaders(run.delays.leaders)
-        start_ns = allowed.from_ms * NS_PER_MS
         self.window = Window(
             allowed=allowed,
             allowed_ends=allowed.kinds,
             state=run.fault_state,
-            start_ns=start_ns,
-            work_ns=max(0, last_ns - start_ns),
+            start_ns=allowed.from_ns,
+            work_ns=max(0, last_ns - allowed.from_ns),
             last_ns=last_ns,
             max_steps=_MAX_STEPS,
             has_listed_faults=False,
