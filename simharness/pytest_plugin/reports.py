@@ -44,11 +44,11 @@ class Report(NamedTuple):
     history: History | None = None
     """The events that led to the failure. They come from a replay of the scenario."""
     is_complete: bool = False
-    """Whether the scenario was replayed for the history and the bundle."""
+    """Whether the folder has the results of replaying the scenario, such as the bundle."""
     has_page: bool = False
     """Whether the folder has the HTML page."""
     is_fresh: bool = True
-    """Whether this session has written the folder. If not, the user must see `files`."""
+    """Whether this session has written the folder. If it was kept or could not be written, the user must see `files`."""
 
     def text(self, session: Session, *, is_full: bool = False) -> str:
         """Return the text for the terminal. It is abridged only if the full report is on disk."""
@@ -90,7 +90,7 @@ def _group_by_signature(reports: Sequence[Report]) -> list[list[Report]]:
 
 def _describe_triggers(failures: Sequence[Failure], session: Session) -> list[str]:
     """Return the index lines of one group: where each failure has its faults, and its folder."""
-    # One line can fail with several messages, and they may have different causes.
+    # One `assert` can fail with different messages, and they may have different causes.
     messages_differ = any(failure.headline != failures[0].headline for failure in failures)
     lines = []
     for failure in failures:
@@ -103,7 +103,7 @@ def _describe_triggers(failures: Sequence[Failure], session: Session) -> list[st
 
 
 def _finding_of(failure: Failure, session: Session) -> Finding | None:
-    """Return the trials that a failure of a consistency check stands for."""
+    """Return the finding of a failure, or None if the failure is not from a consistency check."""
     results = [result for result in session.results() if result.name == failure.property_name]
     return results[-1].findings.get(failure.discovery.number) if results else None
 
@@ -263,5 +263,5 @@ class Reports:
         return Report(failure, f"written: {display_path}/", history, is_complete=may_run, has_page=has_page)
 
     def _has_same_page(self, old: Failure, new: Failure) -> bool:
-        """Compare the replay commands, in which two pages of the same scenario can still differ."""
+        """Return whether the page can be reused. It shows the replay command, so the commands must match."""
         return replay_lines(old, self._session)[0] == replay_lines(new, self._session)[0]

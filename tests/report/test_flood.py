@@ -11,7 +11,7 @@ from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
 from simharness.simulator.plugins.registry import KINDS
 from tests.processes.executable.support import needs
 from tests.processes.running import S
-from tests.report.test_recovery import has_row, nodes, processes
+from tests.report.test_recovery import NEVER_FORGIVES, has_row, nodes, processes
 
 
 class Echo(sim.Node):
@@ -60,6 +60,11 @@ def test_a_flood_of_nodes(kind: object, limits: Limits) -> None:
     assert has_row(rows, r"2\.\d+ s network: a flood begins: [\d,]+ messages until")
     assert has_row(rows, r"2\.\d+ s a to b: [\d,]+ ping_req messages from now on, such as: target=c")
     assert has_row(rows, r"2\.\d+ s b to a: [\d,]+ ping_req messages")
+
+
+def test_steady_traffic_after_a_silent_start_is_not_called_a_flood() -> None:
+    _, rows = report(nodes(NEVER_FORGIVES), Limits(500, 1_000))
+    assert has_row(rows, r".* a flood, or just a long run")
 
 
 def test_a_small_limit_is_not_a_flood() -> None:

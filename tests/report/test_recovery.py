@@ -123,6 +123,13 @@ def test_the_report_says_if_there_was_no_message() -> None:
     assert "15.000 s b: b holds a Dead" in rows
 
 
+def test_a_message_that_was_in_flight_at_the_restart_is_listed() -> None:
+    faults = (KILL, sim.fault.PeerResurrect(at_ns=8_100 * sim.NS_PER_MS, peer="a"))
+    cluster = replace(nodes(NEVER_FORGIVES), default_link=sim.scenario.LinkPolicy(latency_ns=S // 2))
+    rows = story(cluster, faults, AllAliveAt(at_ns=15 * S, peers=("a", "b")))
+    assert has_row(rows, r"8\.5\d+ s b to a: heartbeat arrived")
+
+
 def test_the_story_begins_at_the_last_repair_that_concerns_the_two_peers() -> None:
     second_outage = (replace(KILL, at_ns=9 * S), sim.fault.PeerResurrect(at_ns=10 * S, peer="a"))
     other_outage = (sim.fault.PeerKill(at_ns=11 * S, peer="c"), sim.fault.PeerResurrect(at_ns=12 * S, peer="c"))

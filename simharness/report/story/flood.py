@@ -25,14 +25,16 @@ def flood_rows(timeline: Timeline, end_ns: int) -> list[HistoryRow]:
     messages = timeline.run.messages
     if len(messages) < _MIN_MESSAGES:
         return []
-    onset = _onset(messages, end_ns)
-    flood = messages[onset:]
+    earlier_count = _onset(messages, end_ns)
+    flood = messages[earlier_count:]
     start_ns = flood[0].sent_at_ns
-    has_risen = len(flood) * start_ns >= _MIN_RISE * onset * (end_ns - start_ns)
-    if start_ns and has_risen and len(flood) >= _MIN_MESSAGES:
-        summary = (
-            f"a flood begins: {len(flood):,} messages until {seconds(end_ns)}, after {onset:,} in all the time before"
-        )
+    # Any traffic would look like a flood after a silent start, so assume some earlier messages.
+    baseline_count = earlier_count or _MIN_MESSAGES
+    # The two rates are compared by cross-multiplying, because a flood may take no time at all.
+    has_risen = len(flood) * start_ns >= _MIN_RISE * baseline_count * (end_ns - start_ns)
+    if has_risen and len(flood) >= _MIN_MESSAGES:
+        before = f"{earlier_count:,} in all the time before"
+        summary = f"a flood begins: {len(flood):,} messages until {seconds(end_ns)}, after {before}"
     else:
         flood = messages
         summary = f"a flood, or just a long run: {len(flood):,} messages until {seconds(end_ns)}"
@@ -43,13 +45,13 @@ def flood_rows(timeline: Timeline, end_ns: int) -> list[HistoryRow]:
         flows.setdefault((message.source, message.target, tag_of(message)), []).append(message)
     for rank, flow in enumerate(sorted(flows.values(), key=len, reverse=True)[:_MAX_FLOWS], 1):
         first = flow[0]
-        typical = content_of(flow[len(flow) // 2], timeline.members)
-        text = f"{len(flow):,} {tag_of(first)} messages from now on, such as: {typical}"
+        example = content_of(flow[len(flow) // 2], timeline.members)
+        text = f"{len(flow):,} {tag_of(first)} messages from now on, such as: {example}"
         where = f"{first.source} to {first.target}"
-        rows.append(HistoryRow(first.sent_at_ns, rank, where, text, records=len(flow), rank=rank))
+        rows.append(HistoryRow(first.sent_at_ns, rank, where, text, records=0, rank=rank))
     return rows
 
 
 def _onset(messages: Sequence[Message], end_ns: int) -> int:
-    """Return the index of the message that comes latest, compared with messages at even intervals."""
+    """Return the index at which the count of messages lags furthest behind a constant rate. They must be in time order."""
     return max(range(len(messages)), key=lambda index: messages[index].sent_at_ns * len(messages) - index * end_ns)

@@ -12,7 +12,8 @@ from the failure, and may even follow it: if something never happened, they may 
 Besides its time, place and text, each `HistoryRow` has three numbers:
 
 - `order` sorts rows that have the same time.
-- `rank` decides what a brief report drops, largest first. Faults and evidence keep the default, 0.
+- `rank` decides what a brief report drops, largest first. Evidence keeps the default, 0. So do
+  faults, except in a missed update.
 - `records` is how many records the row stands for. The "left out" count is the total minus these, so
   a row needs `records=0` unless it shows a request or something that `_count_records` counts.
 """

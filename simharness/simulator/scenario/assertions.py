@@ -154,8 +154,8 @@ class Evidence(msgspec.Struct, frozen=True):
 class MissedUpdate(msgspec.Struct, frozen=True):
     """Says that a check has failed because the peer `observer` never learned the truth about the peer `subject`.
 
-    A checker sets it as `Checker.missed_update`. The report then begins at the last fault or repair that
-    concerns the two peers, and shows the first messages between them.
+    A checker sets it as `Checker.missed_update`. The report then begins at the last fault or repair of
+    either peer or of the network, and shows the first messages between them.
 
     Example:
         >>> def on_passed(self, at_ns):  # `b` still follows the old leader `a`
