@@ -8,6 +8,7 @@ for a peer's code; scenarios refer to it by its name in the registry `KINDS`.
 from collections.abc import Mapping
 from typing import Any, Final
 
+import tomli_w
 from hypothesis import strategies as st
 
 from simharness.search.draws.numbers import Number, ints, value_of
@@ -135,5 +136,16 @@ def declare_peers(
         config, errors = resolve_config(kind, with_session_options(kind.kind_tag, raw_config), facts)
         if errors:
             raise ScenarioError(Problem(None, f"peers[{index}].{field}", rule) for field, rule in errors)
+        _require_toml(config, field=f"peers[{index}].kind_config")
         declared.append(PeerDecl(id=peer, kind=kind.kind_tag, initial_state=state, kind_config=config))
     return tuple(declared)
+
+
+def _require_toml(config: Mapping[str, Any], *, field: str) -> None:
+    """Refuse a setting that a scenario file cannot hold. A host kind without a schema accepts any value."""
+    for name, value in config.items():
+        try:
+            tomli_w.dumps({name: value})
+        except (TypeError, ValueError):
+            rule = f"a scenario file cannot hold {shown(value)}. Use strings, numbers, booleans, lists and dicts"
+            raise ScenarioError([Problem(None, f"{field}.{name}", rule)]) from None
