@@ -5,22 +5,30 @@ fault has been active for one settle time, and all views must then be right. An 
 a fault in a settled cluster until the cluster is settled again. The start of the run is an episode too.
 
 In general nothing is claimed during an episode, because overlapping faults can mislead any failure
-detector. The exceptions are the ways in which an episode can begin:
+detector. The exceptions depend on a *prefix* of the episode, which consists of its first faults:
 
-| the episode begins with | claim |
+| prefix | claim |
 |---|---|
-| crashes and restarts | the other members stay Alive |
-| kills, with no restart | the survivors declare each killed member Dead, and do not take it back |
-| one kill, with no restart | the others are Alive one settle time after all further faults |
+| members stop or restart in any way but a signal | the other members stay Alive |
+| only `PeerKill` | the survivors declare each killed member Dead, and do not take it back |
+| one member is killed and stays down, then any faults that end | the others are Alive one settle time after the last |
 | the cut of one link | all members stay Alive, thanks to indirect probes |
 | a partition into two sides | the members of each side stay Alive |
 | cuts, losses and pauses that end within the tolerated outage | no member is declared Dead |
 
-Apart from the third, these claims end when a fault of another sort begins.
+A claim ends at the first fault after its prefix. Three settings weaken the claims. On lossy links,
+"Alive" becomes "not Dead". `Member.suspects_first` does the same for the cut of one link. With
+`Member.dead_is_final`, nothing is claimed after the first episode that is not a tolerated outage.
+Until that episode, no member's process may exit by itself.
 
 The assertions are derived again whenever a rule adds a fault or the shrinker changes one, so they
-hold for correct code in every scenario that the shrinker tries. Each claim depends only on the faults
-before its end, because a run is checked while faults are still being added.
+must hold for correct code in every scenario that the shrinker tries. A claim may depend only on the faults
+before its end, because a run is checked while faults are still being added. A later fault can shorten
+a claim, but must not remove the part that precedes it.
+
+To add a claim, write a method that chooses a prefix and ends its window at `claim_end_ns`. Call it in
+`assertions`, before the test of `dead_is_final`. If the new prefix never justifies a Dead, extend
+`_is_tolerated` too. Note that `over_ns()` of a fault that lasts until its repair is the time of its start.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -50,14 +58,14 @@ class _Episode(NamedTuple):
     end_ns: int
     """The last instant before the next episode, or the end of the run."""
 
-    def leading(self, is_of_sort: Callable[[fault.Mutation], bool]) -> Sequence[fault.Mutation]:
-        """Return the faults before the first one that is not of this sort."""
-        return list(takewhile(is_of_sort, self.faults))
+    def longest_prefix(self, is_wanted: Callable[[fault.Mutation], bool]) -> Sequence[fault.Mutation]:
+        """Return the faults before the first one that is not wanted."""
+        return list(takewhile(is_wanted, self.faults))
 
-    def last_ns_of(self, leading: Sequence[fault.Mutation]) -> int:
-        """Return the last instant before a further fault follows these leading ones, or before the episode ends."""
-        if len(leading) < len(self.faults):
-            return self.faults[len(leading)].at_ns - 1
+    def claim_end_ns(self, prefix: Sequence[fault.Mutation]) -> int:
+        """Return the last instant before the fault that follows `prefix`, or else the last instant of the episode."""
+        if len(prefix) < len(self.faults):
+            return self.faults[len(prefix)].at_ns - 1
         return self.end_ns if self.settled_ns is None else min(self.settled_ns, self.end_ns)
 
 
@@ -85,23 +93,25 @@ class Expectations:
             yield AllAliveAt(at_ns=start.settled_ns, peers=self._peers)
         yield from self._after_settling(start)
 
-        running_until_ns = self._facts.end_ns
+        no_exits_until_ns = self._facts.end_ns
         for episode in episodes:
             yield from self._during_crashes(episode)
-            yield from self._deaths_are_detected(episode)
+            for kills in _prefixes(episode.longest_prefix(_is_kill)):
+                yield from self._deaths_are_detected(kills, episode.claim_end_ns(kills))
             yield from self._during_cut(episode)
             yield from self._during_short_outage(episode)
             if self._member.dead_is_final and not self._is_tolerated(episode):
                 # Members may rightly stay Dead from now on, and may exit when they learn that.
-                running_until_ns = episode.last_ns_of(episode.leading(_is_kill))
+                no_exits_until_ns = episode.claim_end_ns(episode.longest_prefix(_is_kill))
                 break
             yield from self._after_settling(episode)
             yield from self._with_one_member_down(episode)
         if Cluster(self._facts.scenario).processes:
-            yield NoMemberExits(window_end_ns=running_until_ns)
+            yield NoMemberExits(window_end_ns=no_exits_until_ns)
 
     def _episodes(self) -> Iterator[_Episode]:
         """Split the faults into episodes. The first is the start of the run, and normally has no faults."""
+        # We assume that a user's commands do not change the membership. A command to leave would break the claims.
         mutations = [mutation for mutation in self._facts.mutations if not isinstance(mutation, fault.GiveCommand)]
         faults: list[fault.Mutation] = []
         settled_ns = self._member.settle_ns
@@ -123,30 +133,29 @@ class Expectations:
 
         With more members down, a restarted member might have no seed left to join.
         """
-        first, *later = episode.faults
-        if not (isinstance(first, fault.PeerKill) and later) or episode.settled_ns is not None:
+        kill = episode.faults[0]
+        if not _is_kill(kill):
             return
-        is_first_restarted = any(ends(mutation, first, self._facts.scenario) for mutation in later)
-        if not (is_first_restarted or leaves_fault_active(later, self._facts.scenario)):
-            settled_ns = max(mutation.over_ns() for mutation in later) + self._member.settle_ns
-            yield from self._stay_alive(self._unaffected_by([first]), settled_ns, episode.end_ns)
+        scenario = self._facts.scenario
+        until_restart = episode.longest_prefix(lambda mutation: not ends(mutation, kill, scenario))
+        for prefix in _prefixes(until_restart):
+            later = prefix[1:]
+            if later and not leaves_fault_active(later, scenario):
+                settled_ns = max(mutation.over_ns() for mutation in later) + self._member.settle_ns
+                yield from self._stay_alive(self._unaffected_by([kill]), settled_ns, episode.claim_end_ns(prefix))
 
     def _during_crashes(self, episode: _Episode) -> Iterator[Assertion]:
-        crashes = episode.leading(_is_crash_or_restart)
+        crashes = episode.longest_prefix(_is_crash_or_restart)
         if crashes:
-            until_ns = episode.last_ns_of(crashes)
+            until_ns = episode.claim_end_ns(crashes)
             yield from self._stay_alive(self._unaffected_by(crashes), crashes[0].at_ns, until_ns)
 
-    def _deaths_are_detected(self, episode: _Episode) -> Iterator[Assertion]:
-        """Claim strong completeness (SWIM paper, section 2): every survivor detects every crash."""
-        kills = episode.leading(_is_kill)
+    def _deaths_are_detected(self, kills: Sequence[fault.Mutation], until_ns: int) -> Iterator[Assertion]:
+        """Claim strong completeness (SWIM paper, section 2): every survivor detects every kill."""
         survivors = self._unaffected_by(kills)
-        if not (kills and survivors):
-            return
         # One settle time for each death: with Lifeguard, a member whose probes keep failing slows down.
         deadline_ns = kills[-1].at_ns + len(kills) * self._member.settle_ns
-        until_ns = episode.last_ns_of(kills)
-        if deadline_ns > until_ns:
+        if not survivors or deadline_ns > until_ns:
             return
         for kill in kills:
             (peer,) = kill.peers_hit()
@@ -164,7 +173,7 @@ class Expectations:
         cut = episode.faults[0]
         if not isinstance(cut, fault.Partition | fault.OneWayCut):
             return
-        until_ns = episode.last_ns_of([cut])
+        until_ns = episode.claim_end_ns([cut])
         if len(cut.peers_a) == len(cut.peers_b) == 1:
             claim = self._none_dead if self._member.suspects_first else self._stay_alive
             yield from claim(self._peers, cut.at_ns, until_ns)
@@ -176,16 +185,18 @@ class Expectations:
         """Claim accuracy (SWIM paper, section 4.2): a suspicion that is refuted in time does not become a death."""
         start_ns = episode.faults[0].at_ns
         outages = self._short_outages(episode)
-        until_ns = episode.last_ns_of(outages)
+        until_ns = episode.claim_end_ns(outages)
         if leaves_fault_active(outages, self._facts.scenario):
-            # Until the tolerance is used up, a long cut looks like a short one.
+            # The cut is not healed in time, so claim only until the tolerated outage ends.
             until_ns = min(until_ns, start_ns + self._member.tolerated_outage_ns)
         yield from self._none_dead(self._peers, start_ns, until_ns)
 
     def _short_outages(self, episode: _Episode) -> Sequence[fault.Mutation]:
-        """Return the leading cuts, heals, losses and pauses within the tolerated outage. A cut may lack its heal."""
+        """Return the prefix of cuts, heals, losses and pauses within the tolerated outage. A cut may lack its heal."""
         limit_ns = episode.faults[0].at_ns + self._member.tolerated_outage_ns
-        return episode.leading(lambda mutation: isinstance(mutation, _OUTAGES) and mutation.over_ns() <= limit_ns)
+        return episode.longest_prefix(
+            lambda mutation: isinstance(mutation, _OUTAGES) and mutation.over_ns() <= limit_ns
+        )
 
     def _is_tolerated(self, episode: _Episode) -> bool:
         return episode.settled_ns is not None and self._short_outages(episode) == episode.faults
@@ -212,6 +223,11 @@ class Expectations:
         if not snapshots or end_ns == self._facts.end_ns:  # the quiet phase takes its own snapshots
             return True
         return any(start_ns <= snapshot.at_ns <= end_ns for snapshot in snapshots)
+
+
+def _prefixes(faults: Sequence[fault.Mutation]) -> list[Sequence[fault.Mutation]]:
+    """Return the first fault, the first two faults, and so on."""
+    return [faults[:length] for length in range(1, len(faults) + 1)]
 
 
 def _is_crash_or_restart(mutation: fault.Mutation) -> bool:

@@ -77,6 +77,8 @@ def pause(at_s, peer, length_s):
             [kill(20, "a"), kill(22, "b")],
             ["cd alive 20-60", "a detected 42", "a stays dead 42-60", "b detected 42", "b stays dead 42-60"],
         ),
+        ([kill(20, "a"), kill(55, "b")], ["cd alive 20-60", "a detected 30", "a stays dead 30-55"]),
+        ([kill(20, "a"), pause(25, "b", 1), pause(55, "b", 1)], ["bcd alive 20-25", "bcd alive 36-55"]),
         ([kill(20, "a"), replace(boot(25, "a"), preserve_state=True)], ["bcd alive 20-25", "abcd alive 35-60"]),
         ([kill(20, "a"), pause(25, "b", 1)], ["bcd alive 20-25", "bcd alive 36-60"]),
         ([kill(20, "a"), cut(25, "b", "cd")], ["bcd alive 20-25"]),
