@@ -23,7 +23,10 @@ class _NoMemberExitsChecker(Checker):
     def __init__(self, assertion: NoMemberExits) -> None:
         super().__init__()
         self._end_ns = assertion.window_end_ns
-        self._stopped_by_fault: set[str] = set()
+        self._killed: set[str] = set()
+        """The peers that a fault has killed, until their restart."""
+        self._signalled: set[str] = set()
+        """The peers that were told to stop, until their exit. Their restart may be recorded earlier, and then waits."""
         self.wake(self._end_ns)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
@@ -31,13 +34,19 @@ class _NoMemberExitsChecker(Checker):
 
     def _on_fault(self, _at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
         mutation = recorded_mutation(event)
-        if mutation.get("kind") in ("peer_kill", "process_exit", "process_signal"):
-            self._stopped_by_fault.add(mutation["peer"])
-        elif mutation.get("kind") == "peer_resurrect":
-            self._stopped_by_fault.discard(mutation["peer"])
+        match mutation.get("kind"):
+            case "peer_kill" | "process_exit" if not mutation.get("only_child"):
+                self._killed.add(mutation["peer"])
+                self._signalled.discard(mutation["peer"])
+            case "process_signal" if mutation["peer"] not in self._killed:
+                self._signalled.add(mutation["peer"])
+            case "peer_resurrect":
+                self._killed.discard(mutation["peer"])
 
     def _on_exit(self, at_ns: int, host: str | None, _event: Payload, key: int) -> None:
-        if host not in self._stopped_by_fault and at_ns <= self._end_ns:
+        if host in self._signalled:
+            self._signalled.remove(host)
+        elif host not in self._killed and at_ns <= self._end_ns:
             self.violated(EvidenceRef(at_ns, "", key))
 
     def on_passed(self, _at_ns: int) -> None:

@@ -28,19 +28,21 @@ class IncarnationRulesHold(SafetyAssertion, frozen=True, kw_only=True, tag="inca
 
     The rules, in the window:
 
-    - Before each refutation, and since the previous one, some peer has accused the member or has failed to probe it.
+    - Before each refutation, and since the previous one, some peer has accused the member. An accusation is a
+      transition to any state but Alive, unless its incarnation is stale, or a failed probe that was not direct.
     - No peer holds a member at a higher incarnation than the member has used.
     - No peer holds a member at a lower incarnation than it held before.
 
-    The last two rules apply to transitions with the field `incarnation`. A member that has restarted is
-    not judged, because the numbers from before its restart are still around. The verdict is Inconclusive if
-    no member refutes anything in the window, or if the peers report neither suspicions nor failed probes.
+    The last two rules apply to transitions with the field `incarnation`. Once a member has restarted, neither its
+    number nor its view is judged, because the numbers from before its restart are still around. The verdict is
+    Inconclusive if no member refutes anything in the window, or if the peers report neither suspicions nor
+    failed probes.
     """
 
     window_start_ns: int
     window_end_ns: int
     dead_is_final: bool = False
-    """Whether Dead overrides any incarnation, as in the paper. If members can come back, an old Dead would kill them again."""
+    """Whether Dead overrides any incarnation, as in the paper. Otherwise a Dead with an old number is a stale update."""
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
@@ -130,14 +132,14 @@ class _IncarnationRulesChecker(Checker):
         incarnation = event.get("to")
         if type(incarnation) is not int:
             return  # `ReportedEvents` refuses it
-        # Without a previous number, this event gives the initial one.
-        previous = event.get("from", self._incarnations.get(host, incarnation))
+        previous = event.get("from", self._incarnations.get(host))
         self._incarnations[host] = incarnation
         if incarnation == previous:
             return
 
         ref = EvidenceRef(at_ns, "", key)
-        if self._is_judged(at_ns, host):
+        # Without a previous number, this event may only give the initial one, which needs no cause.
+        if previous is not None and self._is_judged(at_ns, host):
             self._has_refutation = True
             if host not in self._accused:
                 note = f"{host} raises its incarnation to {incarnation}, but nothing has accused it at {previous}"

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from simharness import fault
 from simharness.systems.swim.assertions.accusations import NoNewAccusation
 from simharness.systems.swim.assertions.alive import NoneDeadThroughout
 from simharness.systems.swim.assertions.exits import NoMemberExits
@@ -34,6 +35,7 @@ def refuted():
         (refuted(), "Pass"),
         (refuted().bump(13, 2), "Fail"),
         (refuted().bump(13, 1), "Pass"),
+        (Events().holds(11, "Suspect", 0).bump(12, 1).bump(13, 2), "Fail"),
         (refuted().holds(13, "Alive", 1).bump(14, 2), "Fail"),
         (refuted().holds(13, "Dead").bump(14, 2), "Pass"),
         (refuted().timed_out(13, "c", "a").bump(14, 2), "Pass"),
@@ -62,6 +64,10 @@ def test_a_final_death_overrides_any_incarnation():
     assert outcome(IncarnationRulesHold(window_start_ns=10, window_end_ns=50, dead_is_final=True), run) == "Pass"
 
 
+def signalled():
+    return Run().mutate(fault.ProcessSignal(at_ns=5, peer="a"))
+
+
 @pytest.mark.parametrize(
     ("before", "at_ns", "expected"),
     [
@@ -70,6 +76,10 @@ def test_a_final_death_overrides_any_incarnation():
         (Run().kill(5, "a"), 10, "Pass"),
         (Run().kill(5, "b"), 10, "Fail"),
         (Run().kill(5, "a").resurrect(6, "a"), 10, "Fail"),
+        (Run().mutate(fault.ProcessExit(at_ns=5, peer="a", only_child=True)), 10, "Fail"),
+        (signalled().resurrect(6, "a"), 10, "Pass"),
+        (signalled().event(6, "a", "ProgramEnded", status=0).resurrect(7, "a"), 10, "Fail"),
+        (signalled().kill(6, "a").resurrect(7, "a"), 10, "Fail"),
     ],
 )
 def test_no_member_exits(before, at_ns, expected):
