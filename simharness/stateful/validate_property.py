@@ -27,7 +27,7 @@ _TYPO_SIMILARITY_PERCENT: Final = 80
 
 def first_error(machine: type, base: type) -> str | None:
     """Return the first mistake in the attributes of a subclass of the machine class `base`, or None."""
-    errors = chain(_unknown_attributes(machine, base), _type_errors(machine), _assertion_errors(machine))
+    errors = chain(_unknown_attributes(machine, base), _type_errors(machine, base), _assertion_errors(machine))
     return next(errors, None)
 
 
@@ -84,11 +84,12 @@ def _similarity_percent(name: str, other: str) -> int:
 # --- values ---------------------------------------------------------------------------------------------------------
 
 
-def _type_errors(machine: type) -> Iterator[str]:
+def _type_errors(machine: type, base: type) -> Iterator[str]:
     """Yield a line for every attribute whose value has a wrong type. Computed attributes are not checked."""
     for name, (is_valid, expected) in _EXPECTED_VALUES.items():
         value = getattr(machine, name, None)
-        if value is not None and not _is_computed(value) and not is_valid(value):
+        is_unset = value is None and getattr(base, name, None) is None
+        if not (is_unset or _is_computed(value) or is_valid(value)):
             yield f"`{name}` is {shown(value)}; it must be {expected}"
     faults = getattr(machine, "faults", None)
     max_ms = getattr(machine, "max_duration_ms", None)

@@ -35,6 +35,7 @@ class MembershipProperty(sim.SimulationMachine):
     """
 
     member: ClassVar[Member]
+    _uses_only_largest_cluster: ClassVar[bool] = False
 
     def __init_subclass__(cls) -> None:
         """Configure a user's subclass.
@@ -44,7 +45,8 @@ class MembershipProperty(sim.SimulationMachine):
         """
         # The abstract properties are those in the modules of this package.
         is_user_class = cls.__module__.rpartition(".")[0] != __package__
-        if is_user_class:
+        has_valid_faults = isinstance(cls.faults, Faults)  # otherwise the base class raises the error
+        if is_user_class and has_valid_faults:
             if mistake := cls._find_mistake():
                 raise TypeError(f"{cls.__qualname__}: {mistake}")
             cls._configure()
@@ -68,9 +70,6 @@ class MembershipProperty(sim.SimulationMachine):
         """Return what is wrong with a user's subclass, or None. `_configure` has not run yet."""
         if not isinstance(getattr(cls, "member", None), Member):
             return "set `member = membership.Member(KIND, settle_ms=...)`"
-        faults: object = cls.faults
-        if not isinstance(faults, Faults):
-            return "`faults` must be a set of faults, such as `sim.faults(sim.fault.Partition, sim.fault.Heal)`"
         mixins = [owner for owner in cls.__mro__ if not issubclass(owner, sim.SimulationMachine)]
         for name in ("scenarios", "max_duration_ms", "quiet_ms", "step_ms"):
             if any(name in vars(owner) for owner in (cls, *mixins)):
@@ -85,7 +84,7 @@ class MembershipProperty(sim.SimulationMachine):
     def _clusters(cls) -> st.SearchStrategy[sim.Scenario]:
         """Return a strategy for clusters without faults."""
         member = cls.member
-        peers = sim.ints(MIN_PEERS, member.max_peers)
+        peers = member.max_peers if cls._uses_only_largest_cluster else sim.ints(MIN_PEERS, member.max_peers)
         return sim.meshes(member.kind, peers=peers, config=member.config, link=member.link, via=member.via)
 
     @classmethod

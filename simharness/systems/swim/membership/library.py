@@ -19,10 +19,7 @@ from simharness.systems.swim.assertions.load import LoadBounded
 from simharness.systems.swim.membership.base import RuleProperty, ScriptedProperty
 from simharness.systems.swim.membership.expectations import is_lossy
 from simharness.systems.swim.membership.member import Member
-from simharness.systems.swim.membership.script import LONG_PERCENTS, Script
-
-_MAX_REPEATS: Final = 3
-"""Outages are repeated, because a member keeps state from earlier ones: timers, tombstones and incarnations."""
+from simharness.systems.swim.membership.script import Script
 
 
 class RandomFaults(RuleProperty):
@@ -85,11 +82,12 @@ class ShortOutage(ScriptedProperty):
     @classmethod
     def _draw_faults(cls, script: Script) -> None:
         peer = script.pick_peer()
-        for _ in range(script.draw(sim.ints(1, _MAX_REPEATS))):
-            script.wait_briefly()
+
+        def add_outage() -> None:
             length_ns = script.pick_length_ns((100, 100, 75, 50), cls.member.tolerated_outage_ns)
             script.outage(peer, length_ns, [script.isolate, script.pause])
-            script.settle()
+
+        script.repeat(add_outage)
 
 
 class DeathIsDetected(ScriptedProperty):
@@ -133,10 +131,7 @@ class PartitionHeals(_RecoveryProperty):
     def _draw_faults(cls, script: Script) -> None:
         shuffled = script.draw(st.permutations(script.peers))
         minority = shuffled[: script.draw(sim.ints(1, len(shuffled) // 2))]
-        for _ in range(script.draw(sim.ints(1, _MAX_REPEATS))):
-            script.wait_briefly()
-            script.partition(minority, script.pick_length_ns(LONG_PERCENTS, cls.member.settle_ns))
-            script.settle()
+        script.repeat(lambda: script.partition(minority, script.pick_long_outage_ns()))
 
 
 class RestartRejoins(_RecoveryProperty):
@@ -147,10 +142,7 @@ class RestartRejoins(_RecoveryProperty):
     @classmethod
     def _draw_faults(cls, script: Script) -> None:
         peer = script.pick_peer()
-        for _ in range(script.draw(sim.ints(1, _MAX_REPEATS))):
-            script.wait_briefly()
-            script.restart(peer, script.pick_length_ns(LONG_PERCENTS, cls.member.settle_ns))
-            script.settle()
+        script.repeat(lambda: script.restart(peer, script.pick_long_outage_ns()))
 
 
 class DeathAfterOutage(_RecoveryProperty):
@@ -162,7 +154,7 @@ class DeathAfterOutage(_RecoveryProperty):
     def _draw_faults(cls, script: Script) -> None:
         peer = script.pick_peer()
         script.wait_briefly()
-        length_ns = script.pick_length_ns(LONG_PERCENTS, cls.member.settle_ns)
+        length_ns = script.pick_long_outage_ns()
         script.outage(peer, length_ns, [script.isolate, script.restart, script.pause])
         script.settle()
 
@@ -184,7 +176,7 @@ class PartitionAfterDeath(_RecoveryProperty):
         script.crash(victim)
         script.settle()
         script.wait_briefly()
-        script.isolate(peer, script.pick_length_ns(LONG_PERCENTS, cls.member.settle_ns))
+        script.isolate(peer, script.pick_long_outage_ns())
 
 
 class NoFlap(RuleProperty):
@@ -294,6 +286,8 @@ class NoHeadOfLineBlocking(ScriptedProperty):
     A member of the largest cluster restarts, which causes much gossip. The others must stay Alive.
     """
 
+    _uses_only_largest_cluster = True
+
     @classmethod
     def why_not_applicable(cls, member: Member) -> str | None:
         """Require a relay.
@@ -301,11 +295,6 @@ class NoHeadOfLineBlocking(ScriptedProperty):
         :meta private:
         """
         return "it needs a relay; set `via` of the member" if member.via is None else None
-
-    @classmethod
-    def _clusters(cls) -> st.SearchStrategy[sim.Scenario]:
-        member = cls.member
-        return sim.meshes(member.kind, peers=member.max_peers, config=member.config, link=member.link, via=member.via)
 
     @classmethod
     def _draw_faults(cls, script: Script) -> None:

@@ -15,7 +15,9 @@ from simharness import fault
 from simharness.scenario import LinkRef
 from simharness.systems.swim.membership.member import Member
 
-LONG_PERCENTS: Final = (100, 50, 30, 20, 10, 1)
+_MAX_REPEATS: Final = 3
+"""Outages are repeated, because a member keeps state from earlier ones: timers, tombstones and incarnations."""
+_LONG_PERCENTS: Final = (100, 50, 30, 20, 10, 1)
 """Outage lengths, relative to the settle time. The first is long enough for a member to be declared Dead."""
 
 
@@ -45,6 +47,17 @@ class Script:
     def pick_length_ns(self, percents: Sequence[int], whole_ns: int) -> int:
         """Draw one of these percentages of `whole_ns`."""
         return whole_ns * self.draw(st.sampled_from(percents)) // 100
+
+    def pick_long_outage_ns(self) -> int:
+        """Draw the length of an outage that may last as long as the settle time."""
+        return self.pick_length_ns(_LONG_PERCENTS, self.member.settle_ns)
+
+    def repeat(self, add_outage: Callable[[], None]) -> None:
+        """Add one or more outages, and let the cluster settle after each."""
+        for _ in range(self.draw(sim.ints(1, _MAX_REPEATS))):
+            self.wait_briefly()
+            add_outage()
+            self.settle()
 
     def wait_briefly(self) -> None:
         """Let up to a quarter of the settle time pass, which moves the next fault relative to the members' timers."""

@@ -6,7 +6,7 @@ import pytest
 
 import simharness as sim
 from simharness.stateful.seeded_examples import SeededExamples
-from simharness.support.errors import InputError
+from simharness.support.errors import InputError, ScenarioError
 from simharness.systems.swim import membership
 from simharness.systems.swim.membership import (  # pytest must not collect an imported property
     Healthy,
@@ -16,6 +16,7 @@ from simharness.systems.swim.membership import (  # pytest must not collect an i
 )
 from tests.documents import ROOT
 from tests.stateful.running import run_pytest
+from tests.systems.swim import paper_swim
 
 MEMBER = Member("swim", settle_ms=15_000)
 
@@ -60,7 +61,7 @@ def test_a_subclass_adds_assertions_and_replaces_the_member():
 
 
 @pytest.mark.parametrize(
-    ("name", "value"), [("member", None), ("quiet_ms", 1), ("faults", sim.faults()), ("faults", [])]
+    ("name", "value"), [("member", None), ("quiet_ms", 1), ("faults", sim.faults()), ("faults", []), ("faults", None)]
 )
 def test_a_wrong_attribute_is_refused(name, value):
     with pytest.raises(TypeError, match=f"`{name}"):
@@ -84,6 +85,13 @@ def test_a_strategy_of_the_wrong_values_is_refused(name, strategy):
     machine = subclass(Healthy, member=Member("swim", settle_ms=1_000, **{name: strategy}))
     with pytest.raises(InputError, match="must be a strategy such as"):
         SeededExamples("example", machine).example(0)
+
+
+@pytest.mark.parametrize("value", [None, [ROOT]])
+def test_a_setting_that_cannot_be_saved_is_refused(value):
+    member = Member(paper_swim.variant("correct"), settle_ms=1_000, config={"seeds": value})
+    with pytest.raises(ScenarioError, match=r"kind_config\.seeds: a scenario file cannot hold"):
+        SeededExamples("example", subclass(Healthy, member=member)).example(0)
 
 
 TWO_MEMBERS = """
