@@ -7,10 +7,28 @@ import pytest
 
 from simharness.systems.swim import membership
 
-# The two bugs in findings/ can fail any property with an outage. With `--all-patches`, every property must pass.
-pytestmark = pytest.mark.xfail(raises=AssertionError, strict=False, reason="findings/")
-
 MEMBER = membership.Member("program", config={"entry": "member:main"}, settle_ms=40_000, tolerated_outage_ms=1_000)
 
-# The library has no incarnation numbers.
-TestSwimProtocol = membership.properties(MEMBER, without=[membership.GossipFlap])
+
+class Healthy(membership.Healthy):
+    member = MEMBER
+
+
+class DeathIsDetected(membership.DeathIsDetected):
+    member = MEMBER
+
+
+class LastSurvivor(membership.LastSurvivor):
+    member = MEMBER
+
+
+@pytest.mark.xfail(raises=AssertionError, strict=True, reason="findings/target_relays_own_probe")
+class OneLinkCut(membership.OneLinkCut):
+    member = MEMBER
+
+
+LISTED_ABOVE = [membership.Healthy, membership.DeathIsDetected, membership.LastSurvivor, membership.OneLinkCut]
+# `GossipFlap` needs incarnation numbers, which the library does not have.
+TestOutages = membership.properties(MEMBER, without=[*LISTED_ABOVE, membership.GossipFlap])
+# Any outage can hit the two bugs by chance. `--all-patches` ignores this marker.
+TestOutages.pytestmark = pytest.mark.xfail(raises=AssertionError, strict=False, reason="findings/")
