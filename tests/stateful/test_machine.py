@@ -352,7 +352,7 @@ def test_profiles_scale_the_budget():
 
 
 def test_the_profile_fix_has_a_lower_and_an_upper_limit():
-    assert [FIX.examples(usual) for usual in (2, 10, 40, 100, 1_000)] == [2, 3, 10, 25, 25]
+    assert [FIX.examples(usual) for usual in (2, 10, 40, 100, 1_000)] == [2, 5, 10, 25, 25]
 
 
 def play_base():

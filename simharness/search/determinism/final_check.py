@@ -10,7 +10,6 @@ from scratch instead of resuming them from a snapshot.
 """
 
 from dataclasses import dataclass
-from typing import Final
 
 from msgspec.structs import replace
 
@@ -26,11 +25,6 @@ from simharness.simulator.run import Run
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.run_context.attachments import Attachments
 from simharness.support.run_context.source_watch import require_same_sources
-
-_SKIPPED_BY_PROFILE: Final = (
-    "the profile {} does not check whether hosts share state or depend on the order of a set. "
-    "Run once without it before you trust a Pass"
-)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -53,8 +47,9 @@ class FinalCheck:
         if largest is None:
             return None
         reference = checks.reference
-        if reference is None and uses_own_hosts(largest) and not profile.compares_own_hosts:
-            self._note_left_out(_SKIPPED_BY_PROFILE.format(profile.name))
+        hosts = frozenset((peer.kind, repr(peer.kind_config)) for peer in largest.peers)
+        has_differed_before = self.known_failures is not None and self.known_failures.needs_comparison
+        if profile.shares_comparison and hosts in session.compared_hosts and not (reference or has_differed_before):
             return None
         known = reference.run if reference else None
         comparison = self._compare(largest, has_failed=False, known=known, attachments=checks.largest_attachments)
@@ -66,6 +61,8 @@ class FinalCheck:
             if not is_confirmed and (failure := check_cold(reference, session.kinds, session.test_id)):
                 return failure
         if not comparison.lines:
+            if self._compares_processes and uses_own_hosts(largest) and not comparison.left_out:
+                session.compared_hosts.add(hosts)
             return None
         failure = divergence_failure(largest, comparison.lines, test_id=session.test_id)
         if comparison.shares_state:
@@ -85,8 +82,7 @@ class FinalCheck:
         if largest is None or not (uses_own_hosts(failure.scenario) or uses_own_hosts(largest)):
             return failure
         comparison = self._compare(failure.scenario, has_failed=failure.shown_by_file)
-        may_try_larger = largest != failure.scenario and self.session.options.profile.compares_own_hosts
-        if comparison.lines or comparison.left_out or not may_try_larger:
+        if comparison.lines or comparison.left_out or largest == failure.scenario:
             return replace(failure, differs=comparison.lines, hash_seeds=comparison.hash_seeds)
         # The sets in a shrunk example may be too small for their order to vary.
         lines = self._compare(largest, has_failed=False).lines
@@ -114,10 +110,7 @@ class FinalCheck:
             attachments=attachments,
         )
         require_same_sources()
-        self._note_left_out(comparison.left_out)
-        return comparison
-
-    def _note_left_out(self, reason: str) -> None:
-        self.checks.why_not_compared = reason
-        if reason and self.known_failures:  # a skipped check must not clear a known failure
+        self.checks.why_not_compared = comparison.left_out
+        if comparison.left_out and self.known_failures:  # a skipped check must not clear a known failure
             self.known_failures.keep_uncompared()
+        return comparison
