@@ -22,13 +22,8 @@ class LastSurvivor(membership.LastSurvivor):
     member = MEMBER
 
 
-@pytest.mark.xfail(raises=AssertionError, strict=True, reason="findings/target_relays_own_probe")
-class OneLinkCut(membership.OneLinkCut):
-    member = MEMBER
-
-
-LISTED_ABOVE = [membership.Healthy, membership.DeathIsDetected, membership.LastSurvivor, membership.OneLinkCut]
+LISTED_ABOVE = [membership.Healthy, membership.DeathIsDetected, membership.LastSurvivor]
 # `GossipFlap` needs incarnation numbers, which the library does not have.
 TestOutages = membership.properties(MEMBER, without=[*LISTED_ABOVE, membership.GossipFlap])
-# Any outage can hit the two bugs by chance. `--all-patches` ignores this marker.
+# Any outage can hit the two bugs in findings/. With `--all-patches`, even an expected failure is an error.
 TestOutages.pytestmark = pytest.mark.xfail(raises=AssertionError, strict=False, reason="findings/")
