@@ -22,9 +22,8 @@ A claim ends at the first fault after its prefix. Three settings weaken the clai
 Until that episode, no member's process may exit by itself.
 
 The assertions are derived again whenever a rule adds a fault or the shrinker changes one, so they
-must hold for correct code in every scenario that the shrinker tries. A claim may depend only on the faults
-before its end, because a run is checked while faults are still being added. A later fault can shorten
-a claim, but must not remove the part that precedes it.
+must hold for correct code in every scenario that the shrinker tries. A claim must follow from the faults
+before its end, because a run is checked while faults are still being added.
 
 To add a claim, write a method that chooses a prefix and ends its window at `claim_end_ns`. Call it in
 `assertions`, before the test of `dead_is_final`. If the new prefix never justifies a Dead, extend

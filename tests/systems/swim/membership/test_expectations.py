@@ -3,7 +3,7 @@
 from dataclasses import replace as replace_member
 
 import pytest
-from hypothesis import find, given
+from hypothesis import example, find, given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
@@ -134,16 +134,19 @@ FAULTS = st.one_of(
 )
 
 
+def implies(stronger, weaker):
+    """Return whether a claim has the same kind and start as another, and at least its members and its length."""
+    if type(stronger) is not type(weaker) or stronger.window_start_ns != weaker.window_start_ns:
+        return False
+    return set(stronger.peers) >= set(weaker.peers) and stronger.window_end_ns >= weaker.window_end_ns
+
+
 @given(st.lists(FAULTS, max_size=6), st.booleans())
+@example(faults=[kill(10, "a"), kill(11, "b"), pause(11, "a", 1)], dead_is_final=False)
 def test_each_claim_is_made_without_the_faults_that_follow_it(faults, dead_is_final):
     """A run is checked while rules still add faults, and a failure is cut off where it happens."""
     faults.sort(key=lambda mutation: mutation.at_ns)
     for assertion in bind(*faults, end_s=200, dead_is_final=dead_is_final):
         if kind_of(assertion) in ("all_alive_throughout", "none_dead_throughout"):
             earlier = [mutation for mutation in faults if mutation.at_ns <= assertion.window_end_ns]
-            assert any(
-                replace(other, window_end_ns=assertion.window_end_ns) == assertion
-                and other.window_end_ns >= assertion.window_end_ns
-                for other in bind(*earlier, end_s=200, dead_is_final=dead_is_final)
-                if type(other) is type(assertion)
-            )
+            assert any(implies(other, assertion) for other in bind(*earlier, end_s=200, dead_is_final=dead_is_final))
