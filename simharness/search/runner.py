@@ -225,6 +225,6 @@ class _Search:
 
     def _check_determinism(self) -> None:
         __tracebackhide__ = True
-        failure = self._final_check.find_nondeterminism(self._started_searches[-1].profile)
+        failure = self._final_check.find_nondeterminism()
         if failure is not None:
             raise self._store_failure(failure.with_discovery(options=self._started_searches[-1]))

@@ -18,7 +18,6 @@ from simharness.search.failures import SHARED_STATE, Failure
 from simharness.search.judge_run import check_cold, divergence_failure
 from simharness.search.known_failures import KnownFailures
 from simharness.search.loop import Searchable
-from simharness.search.options import Profile
 from simharness.search.result import DeterminismChecks
 from simharness.search.session_options import Caller, Session
 from simharness.simulator.run import Run
@@ -39,7 +38,7 @@ class FinalCheck:
     checks: DeterminismChecks
     """Holds the largest example. Only searches with real processes under a quick profile keep its run as `reference`."""
 
-    def find_nondeterminism(self, profile: Profile) -> Failure | None:
+    def find_nondeterminism(self) -> Failure | None:
         """Rerun the largest example of the latest search, and return a failure if its events differ."""
         session = self.session
         checks = self.checks
@@ -47,10 +46,6 @@ class FinalCheck:
         if largest is None:
             return None
         reference = checks.reference
-        hosts = frozenset((peer.kind, repr(peer.kind_config)) for peer in largest.peers)
-        has_differed_before = self.known_failures is not None and self.known_failures.needs_comparison
-        if profile.shares_comparison and hosts in session.compared_hosts and not (reference or has_differed_before):
-            return None
         known = reference.run if reference else None
         comparison = self._compare(largest, has_failed=False, known=known, attachments=checks.largest_attachments)
         if reference and (checks.second_runs == 0 or reference.snapshots.is_reused or comparison.left_out):
@@ -61,8 +56,6 @@ class FinalCheck:
             if not is_confirmed and (failure := check_cold(reference, session.kinds, session.test_id)):
                 return failure
         if not comparison.lines:
-            if self._compares_processes and uses_own_hosts(largest) and not comparison.left_out:
-                session.compared_hosts.add(hosts)
             return None
         failure = divergence_failure(largest, comparison.lines, test_id=session.test_id)
         if comparison.shares_state:

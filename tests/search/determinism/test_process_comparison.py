@@ -234,26 +234,18 @@ def test_a_sweep_says_that_it_has_compared_nothing(tmp_path):
 
 _SECOND_PROPERTY = """
 class Second(Pick):
-    scenarios = sim.meshes({{NODE: {peers}}}, config={config})
+    scenarios = sim.meshes({NODE: 3})
 """
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize(("config", "comparisons"), [({}, 1), ({"other": True}, 2)])
-def test_the_profile_fix_compares_the_same_hosts_and_settings_once(tmp_path, config, comparisons):
-    log_process = "os.environ.get('PYTHONHASHSEED') == '1' and print(os.getpid(), file=open('processes', 'a'))"
-    write(tmp_path, f"bool({log_process})")
-    tmp_path.joinpath("test_pick.py").write_text(_PROPERTY + _SECOND_PROPERTY.format(peers=2, config=config), "utf-8")
-    assert run(pytest_command("--sim-profile=fix"), tmp_path).returncode == 0
-    assert len(set(tmp_path.joinpath("processes").read_text("utf-8").split())) == comparisons
-
-
-@pytest.mark.nightly
-def test_the_profile_fix_always_compares_a_test_that_has_differed(tmp_path):
+def test_the_profile_fix_compares_every_test(tmp_path):
+    """Only the second test has the host that depends on the order of a set."""
     write(tmp_path, f"{IN_SET_ORDER} if context.host_id == 'c' else {SORTED}")
-    tmp_path.joinpath("test_pick.py").write_text(_PROPERTY + _SECOND_PROPERTY.format(peers=3, config={}), "utf-8")
-    assert "the order of a set" in run(pytest_command("--sim-profile=fix", "-k", "Second"), tmp_path).stdout
-    assert "1 failed, 1 passed" in run(pytest_command("--sim-profile=fix"), tmp_path).stdout
+    tmp_path.joinpath("test_pick.py").write_text(_PROPERTY + _SECOND_PROPERTY, "utf-8")
+    output = run(pytest_command("--sim-profile=fix"), tmp_path).stdout
+    assert "1 failed, 1 passed" in output
+    assert "the order of a set" in output
 
 
 def test_a_new_process_does_not_import_hypothesis(tmp_path):
