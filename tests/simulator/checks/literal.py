@@ -190,7 +190,9 @@ class Reading:
         if bad:
             return "Fail", min(bad)[2].sequence
         gaps |= not all(self.up(peer, a.window_start_ns) for peer in a.peers)
-        shown = all(any(snap.host_id == peer for snap in snaps) for peer in a.peers)
+        shown = all(
+            self.own_snaps(peer, a.window_start_ns) or any(snap.host_id == peer for snap in snaps) for peer in a.peers
+        )
         done = a.window_end_ns <= self.end_ns and shown and not gaps
         return ("Pass" if done else "Inconclusive"), None
 

@@ -76,7 +76,9 @@ def test_a_snapshot_and_a_transition_of_one_instant() -> None:
         (shots(15), "Pass"),
         (shots(10), "Pass"),
         (shots(20), "Pass"),
-        (shots(9), "Inconclusive"),
+        (shots(9), "Pass"),  # `all_alive_at` passes at each instant
+        (shots(9).turn(17, "a", "c", "Alive", "Suspect"), "Fail"),
+        (shots(5).kill(6, "c").resurrect(7, "c"), "Inconclusive"),
         (shots(21), "Inconclusive"),
         (Run().snap(15, "a", {"b": "Alive", "c": "Alive"}), "Inconclusive"),
         (shots(15, c="Suspect"), "Fail"),

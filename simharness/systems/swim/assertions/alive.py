@@ -174,8 +174,8 @@ class _AllAliveAtChecker(_AllAliveChecker):
 class _AllAliveThroughoutChecker(_AllAliveChecker):
     """Checks the views at the start of the window, then each snapshot and transition inside it.
 
-    To pass, every named peer must stay up for the whole window. A reporter's view must be known at
-    the start of the window, and any other peer needs a snapshot in the window.
+    To pass, every named peer must stay up for the whole window. Its view must be known at the
+    start of the window, as for `AllAliveAt`, or else from a snapshot in the window.
     """
 
     def __init__(self, assertion: AllAliveThroughout, cluster: Cluster, accepted: tuple[str, ...]) -> None:
@@ -233,7 +233,7 @@ class _AllAliveThroughoutChecker(_AllAliveChecker):
     def _open_window(self) -> None:
         if not all(self.views.status.is_up(peer) for peer in self.peers):
             self._peer_was_down = True
-        self._peers_with_view.update(filter(self.views.is_complete, self.views.reporters))
+        self._peers_with_view.update(filter(self.views.is_complete, self.peers))
         self.check_views(self._start_ns)
         if self.outcome is None and self._start_ns < self._end_ns:
             self.wake(self._end_ns)
