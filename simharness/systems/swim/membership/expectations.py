@@ -2,32 +2,34 @@
 
 A member's *view* is the state that it holds for each other member. The cluster is *settled* once no
 fault has been active for one settle time, and all views must then be right. An *episode* lasts from
-a fault in a settled cluster until the cluster is settled again. The start of the run is an episode too.
+a fault in a settled cluster until the cluster is settled again. The start of the run is an episode too,
+in which the cluster forms.
 
 In general nothing is claimed during an episode, because overlapping faults can mislead any failure
-detector. The exceptions depend on a *prefix* of the episode, which consists of its first faults:
+detector. Each episode but the first has exceptions. They depend on a *prefix*, which consists of its first faults:
 
 | prefix | claim |
 |---|---|
-| members stop or restart in any way but a signal | the other members stay Alive |
-| only `PeerKill` | the survivors declare each killed member Dead, and do not take it back |
+| `PeerKill`, `Restart`, `ProcessExit`, or `PeerResurrect` without state | the other members stay Alive |
+| only `PeerKill` | the survivors declare the victims Dead by a deadline, and do not take it back |
 | one member is killed and stays down, then any faults that end | the others are Alive one settle time after the last |
 | the cut of one link | all members stay Alive, thanks to indirect probes |
 | a partition into two sides | the members of each side stay Alive |
 | cuts, losses and pauses that end within the tolerated outage | no member is declared Dead |
 
+The deadline is the time of the last kill, plus one settle time for each kill.
 A claim ends at the first fault after its prefix. Three settings weaken the claims. On lossy links,
 "Alive" becomes "not Dead". `Member.suspects_first` does the same for the cut of one link. With
-`Member.dead_is_final`, nothing is claimed after the first episode that is not a tolerated outage.
-Until that episode, no member's process may exit by itself.
+`Member.dead_is_final`, the first episode that is not a tolerated outage is the last one with claims,
+and no recovery from it is claimed. Until that episode, no member's process may exit by itself.
 
 The assertions are derived again whenever a rule adds a fault or the shrinker changes one, so they
 must hold for correct code in every scenario that the shrinker tries. A claim must follow from the faults
 before its end, because a run is checked while faults are still being added.
 
 To add a claim, write a method that chooses a prefix and ends its window at `claim_end_ns`. Call it in
-`assertions`, before the test of `dead_is_final`. If the new prefix never justifies a Dead, extend
-`_is_tolerated` too. Note that `over_ns()` of a fault that lasts until its repair is the time of its start.
+`assertions`: after the test of `dead_is_final` if a Dead member must be taken back, and otherwise before it.
+Note that `over_ns()` of a fault that lasts until its repair is the time of its start.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -144,10 +146,8 @@ class Expectations:
                 yield from self._stay_alive(self._unaffected_by([kill]), settled_ns, episode.claim_end_ns(prefix))
 
     def _during_crashes(self, episode: _Episode) -> Iterator[Assertion]:
-        crashes = episode.longest_prefix(_is_crash_or_restart)
-        if crashes:
-            until_ns = episode.claim_end_ns(crashes)
-            yield from self._stay_alive(self._unaffected_by(crashes), crashes[0].at_ns, until_ns)
+        for crashes in _prefixes(episode.longest_prefix(_is_crash_or_restart)):
+            yield from self._stay_alive(self._unaffected_by(crashes), crashes[-1].at_ns, episode.claim_end_ns(crashes))
 
     def _deaths_are_detected(self, kills: Sequence[fault.Mutation], until_ns: int) -> Iterator[Assertion]:
         """Claim strong completeness (SWIM paper, section 2): every survivor detects every kill."""
@@ -207,21 +207,17 @@ class Expectations:
     def _stay_alive(self, peers: tuple[str, ...], start_ns: int, end_ns: int) -> Iterator[Assertion]:
         if self._is_lossy:
             yield from self._none_dead(peers, start_ns, end_ns)
-        elif self._can_judge(peers, start_ns, end_ns):
+        elif _has_views(peers, start_ns, end_ns):
             yield AllAliveThroughout(peers=peers, window_start_ns=start_ns, window_end_ns=end_ns)
 
     def _none_dead(self, peers: tuple[str, ...], start_ns: int, end_ns: int) -> Iterator[Assertion]:
-        if self._can_judge(peers, start_ns, end_ns):
+        if _has_views(peers, start_ns, end_ns):
             yield NoneDeadThroughout(peers=peers, window_start_ns=start_ns, window_end_ns=end_ns)
 
-    def _can_judge(self, peers: tuple[str, ...], start_ns: int, end_ns: int) -> bool:
-        """Return whether a window has views to compare. The bundled SWIM shows them only in state snapshots."""
-        if len(peers) <= 1 or start_ns >= end_ns:
-            return False
-        snapshots = self._facts.scenario.snapshots
-        if not snapshots or end_ns == self._facts.end_ns:  # the quiet phase takes its own snapshots
-            return True
-        return any(start_ns <= snapshot.at_ns <= end_ns for snapshot in snapshots)
+
+def _has_views(peers: tuple[str, ...], start_ns: int, end_ns: int) -> bool:
+    """Return whether a claim is about anything: it needs two members and some time."""
+    return len(peers) > 1 and start_ns < end_ns
 
 
 def _prefixes(faults: Sequence[fault.Mutation]) -> list[Sequence[fault.Mutation]]:

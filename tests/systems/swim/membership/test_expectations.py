@@ -10,7 +10,7 @@ from msgspec.structs import replace
 import simharness as sim
 from simharness import fault
 from simharness.extension import Facts
-from simharness.scenario import LinkPolicy
+from simharness.scenario import LinkPolicy, SnapshotDecl
 from simharness.simulator.scenario.mutations import kind_of
 from simharness.systems.swim.membership import Member
 from simharness.systems.swim.membership.expectations import Expectations
@@ -72,12 +72,15 @@ def pause(at_s, peer, length_s):
     ("faults", "expected"),
     [
         ([kill(20, "a")], ["bcd alive 20-60", "a detected 30", "a stays dead 30-60"]),
-        ([kill(20, "a"), boot(25, "a")], ["bcd alive 20-35", "abcd alive 35-60"]),
+        ([kill(20, "a"), boot(25, "a")], ["bcd alive 20-25", "bcd alive 25-35", "abcd alive 35-60"]),
         (
             [kill(20, "a"), kill(22, "b")],
-            ["cd alive 20-60", "a detected 42", "a stays dead 42-60", "b detected 42", "b stays dead 42-60"],
+            [
+                *("bcd alive 20-22", "cd alive 22-60"),
+                *("a detected 42", "a stays dead 42-60", "b detected 42", "b stays dead 42-60"),
+            ],
         ),
-        ([kill(20, "a"), kill(55, "b")], ["cd alive 20-60", "a detected 30", "a stays dead 30-55"]),
+        ([kill(20, "a"), kill(55, "b")], ["bcd alive 20-55", "cd alive 55-60", "a detected 30", "a stays dead 30-55"]),
         ([kill(20, "a"), pause(25, "b", 1), pause(55, "b", 1)], ["bcd alive 20-25", "bcd alive 36-55"]),
         ([kill(20, "a"), replace(boot(25, "a"), preserve_state=True)], ["bcd alive 20-25", "abcd alive 35-60"]),
         ([kill(20, "a"), pause(25, "b", 1)], ["bcd alive 20-25", "bcd alive 36-60"]),
@@ -117,6 +120,11 @@ def test_lossy_links_allow_suspicions():
     idle, survivors, _, stays_dead = bind(kill(20, "a"), scenario=lossy)
     assert [describe(idle), describe(survivors)] == ["abcd not dead 10-20", "bcd not dead 20-60"]
     assert stays_dead.no_revival_from_ns is None
+
+
+def test_a_claim_between_two_snapshots_is_made():
+    scenario = replace(CLUSTER, snapshots=(SnapshotDecl(at_ns=15 * S), SnapshotDecl(at_ns=30 * S)))
+    assert claims(cut(20, "a", "bc"), scenario=scenario) == ["abcd not dead 20-22"]
 
 
 def test_a_fault_before_the_cluster_has_formed_delays_all_claims():
