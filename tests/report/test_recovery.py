@@ -145,6 +145,12 @@ def test_a_missed_death_is_told_from_the_crash() -> None:
     assert "4.000 s b: b holds a Alive" in rows
 
 
+def test_events_about_a_third_peer_are_left_out() -> None:
+    rows = story(nodes(NEVER_FORGIVES), RESTART, AllAliveAt(at_ns=15 * S, peers=("a", "b")), room=100)
+    assert has_row(rows, r"8\.000 s a: SwimTransition peer=b to=Alive")
+    assert not has_row(rows, r"8\.000 s a: SwimTransition peer=c")
+
+
 def test_a_belief_that_begins_after_the_repair_keeps_its_causes() -> None:
     """The heal comes just too late for the last heartbeat."""
     partition, _ = PARTITION
@@ -162,6 +168,13 @@ def test_the_packets_of_processes_are_listed(runtime: str, transport: str, fault
     rows = story(processes(runtime, transport), faults, ALL_ALIVE)
     assert has_row(rows, rf"[89]\.\d+ s a to [bc]: {transport} arrived: type=heartbeat from=a")
     assert has_row(rows, rf"[89]\.\d+ s [bc] to a: {transport} arrived: type=heartbeat")
+
+
+@pytest.mark.slow
+def test_segments_without_data_are_counted_apart() -> None:
+    rows = story(processes("program", "tcp"), PARTITION, ALL_ALIVE, room=100)
+    # Each heartbeat has its own connection, with four more segments in each direction.
+    assert re.search(r"a to c: messages since 8\.000 s: 7 sent, [^;]*; [^;]*; not counted: 28 minor", " ".join(rows))
 
 
 class DropsNewsOfTheDead(paper_swim.Swim):
