@@ -14,6 +14,7 @@ from simharness.report.html.lanes import window_picture
 from simharness.report.html.run_page import render_page
 from simharness.report.html.templating import render
 from simharness.report.story.fault_spans import FaultSpan, faults_of
+from simharness.report.story.history_builder import failure_history
 from simharness.report.story.run_report import FailedCheck, RunReport, record_run
 from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline
@@ -223,7 +224,8 @@ def test_names_are_text() -> None:
     samples = SampledStates([0, 5], {"a": {0: {evil: evil}, 5: {evil: "x", "view": {"b": evil}}}}, 10)
     timeline = Timeline(view)
     window = timeline.around(None, None)
-    assert "b" not in _Elements(render_page(timeline, window, samples, samples.states())).names
+    history = failure_history(timeline, samples, failure)
+    assert "b" not in _Elements(render_page(timeline, window, samples, samples.states(), history)).names
     picture = window_picture(window, samples.states(), Palette(), failure, width=900)
     drawn = render("lanes.svg", picture=picture, seconds=seconds)
     assert any('<b onclick="x">&\\x00 from a to b' in title for title in titles(drawn))

@@ -4,6 +4,7 @@ import re
 
 import simharness as sim
 from simharness.report.html.run_page import render_page
+from simharness.report.story.failure_history import History
 from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.states import SampledStates, beliefs_of
 from simharness.report.story.timeline import Timeline
@@ -25,7 +26,7 @@ def drawn(*only: str) -> str:
         for host in ALL
     }
     timeline = Timeline(view, only)
-    return render_page(timeline, timeline.around(None, None), SampledStates([0, 5], views, 10), {})
+    return render_page(timeline, timeline.around(None, None), SampledStates([0, 5], views, 10), {}, History())
 
 
 def test_beliefs_begin_with_the_pair_that_failed() -> None:
@@ -51,7 +52,7 @@ def test_beliefs_come_first_and_need_no_snapshots() -> None:
     samples = SampledStates([], {}, 10)
     assert beliefs_of(run, samples, [("a", "b"), ("a", "c")]) == [("a on b", [(0, 1, "Alive"), (1, 4, "Suspect")])]
     timeline = Timeline(run)
-    page = render_page(timeline, timeline.around(None, None), samples, {})
+    page = render_page(timeline, timeline.around(None, None), samples, {}, History())
     assert page.index("Who believes what") < page.index("a on b") < page.index("What broke")
 
 
@@ -65,7 +66,7 @@ def operations_section(*fields: dict[str, object]) -> str:
     scenario = sim.load(ROOT / "scenarios/raft/healthy.toml")
     events = [Event(at, at, "a", "Operation", {"kind": "Operation"} | event) for at, event in enumerate(fields)]
     timeline = Timeline(RunReport(Trace(scenario, events), (), (), {}, [FailedCheck("a0", "", 0, events[:1])], 10, ""))
-    page = render_page(timeline, timeline.around(None, None), SampledStates([], {}, 10), {})
+    page = render_page(timeline, timeline.around(None, None), SampledStates([], {}, 10), {}, History())
     return page.partition("<h2>Timeline")[2]
 
 

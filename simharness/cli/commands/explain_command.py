@@ -57,7 +57,7 @@ def run(args: argparse.Namespace) -> int:
     run_page = RunPage(run_report, kinds)
     write_file(out, run_page.html(explanation=explanation).encode())
 
-    history = run_page.history()
+    history = run_page.history
     proof = None if run_report.first_failure is None else run_report.first_failure.proof
     page = printable(str(out))
     if args.json:

@@ -6,6 +6,7 @@ host states (`charts.py`), and the timeline of operations and faults (`cluster_c
 """
 
 from collections.abc import Mapping, Sequence
+from functools import cached_property
 from typing import Final
 
 from simharness.report.html.charts import BarChart, Palette, TimeAxis, state_chart
@@ -78,7 +79,9 @@ class RunPage:
         """
         states = states_of(self._run, self._kinds, self._samples)
         span = None if self._has_chosen_span else _default_span(self._timeline)
-        return render_page(self._timeline, self._window, self._samples, states, fields, explanation, span=span)
+        return render_page(
+            self._timeline, self._window, self._samples, states, self.history, fields, explanation, span=span
+        )
 
     def svg(self) -> str:
         """Return only the picture, as an SVG file."""
@@ -86,15 +89,16 @@ class RunPage:
         picture = window_picture(self._window, states, Palette(), self._run.first_failure, width=_SVG_FILE_WIDTH)
         return render("lanes.svg", picture=picture, seconds=seconds)
 
+    @cached_property
     def history(self) -> History:
-        """Return the list "What led to it". It is empty if nothing has failed."""
+        """The list "What led to it". It is empty if nothing has failed."""
         failure = self._run.first_failure
         return History() if failure is None else failure_history(self._timeline, self._samples, failure)
 
 
 def history_of(run: RunReport, kinds: KindRegistry) -> History:
     """Return only `RunPage.history`. If nothing has failed, the run is not repeated."""
-    return History() if run.first_failure is None else RunPage(run, kinds).history()
+    return History() if run.first_failure is None else RunPage(run, kinds).history
 
 
 def _default_span(timeline: Timeline) -> tuple[int, int] | None:
@@ -131,6 +135,7 @@ def render_page(
     window: TimeWindow,
     samples: SampledStates,
     states: Mapping[str, Sequence[StateSpan]],
+    history: History,
     fields: Sequence[str] = (),
     explanation: Explanation | None = None,
     *,
@@ -159,7 +164,6 @@ def render_page(
     curve_axis = None  # for the curve that shows when the failure became certain
     if explanation is not None:
         curve_axis = TimeAxis(0, max(explanation.failure.at_ns, 1), left=60, right=_WIDTH - 30)
-    failure = run.first_failure
     return render(
         "run.html",
         run=run,
@@ -168,7 +172,7 @@ def render_page(
         has_causes=any(causes_of(run.trace.scenario)),
         explanation=explanation,
         curve_axis=curve_axis,
-        history=None if failure is None else failure_history(timeline, samples, failure),
+        history=history,
         requests=requests_of(run.messages),
         max_requests=_MAX_REQUESTS,
         describe_origin=describe_origin,
