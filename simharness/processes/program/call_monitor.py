@@ -17,7 +17,6 @@ A *turn* is one stretch in which a program runs, until all its threads wait.
 """
 
 import errno
-import fcntl
 import os
 import select
 import socket
@@ -28,6 +27,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from simharness.processes.containment import notifications
 from simharness.processes.containment.confinement import signal_thread
 from simharness.processes.containment.permissions import Refusal, refusal_of
 from simharness.processes.containment.system_calls import MAX_PATH, CallingThread, Resource, SystemCall, calls_by_number
@@ -47,13 +47,6 @@ from simharness.processes.shared.process_protocol import DUMP_SIGNAL, POWER_SIGN
 from simharness.simulator.disk.interface import DiskError, PowerLostError
 from simharness.support.child_process import real_seconds
 
-_IOCTL_NOTIF_RECV: Final = 0xC0502100
-_IOCTL_NOTIF_SEND: Final = 0xC0182101
-_NOTIFICATION: Final = struct.Struct("=QIIiIQ6Q")
-"""`seccomp_notif`: id, thread, flags, call number, architecture, instruction pointer, arguments."""
-_RESPONSE: Final = struct.Struct("=QqiI")
-"""`seccomp_notif_resp`: id, return value, negated errno, flags."""
-_FLAG_CONTINUE: Final = 1
 _MSGHDR_NAME: Final = struct.Struct("=QI")
 """The start of `msghdr`: a pointer to the destination address, and its size."""
 
@@ -214,15 +207,13 @@ class CallMonitor:
 
     def _answer_next_call(self, listener: int) -> None:
         """Receive one suspended call, and resume, fail or interrupt it."""
-        notification = bytearray(_NOTIFICATION.size)
         with suppress(FileNotFoundError, ProcessLookupError):  # a signal has interrupted the call, or killed the caller
-            fcntl.ioctl(listener, _IOCTL_NOTIF_RECV, notification)
-            cookie, thread, _, number, _, _, *arguments = _NOTIFICATION.unpack(notification)
+            cookie, thread, number, arguments = notifications.receive(listener)
             if thread in self.programs or thread == self._template_pid:
                 # A main thread's id is the process id.
-                caller = CallingThread(thread, thread, tuple(arguments))
+                caller = CallingThread(thread, thread, arguments)
             else:
-                caller = _identify_thread(thread, tuple(arguments))
+                caller = _identify_thread(thread, arguments)
             try:
                 decision = self._decide(self._calls[number], caller)
             except EscapeError as escape:
@@ -305,8 +296,7 @@ def _respond(listener: int, cookie: int, caller: CallingThread, decision: int) -
         signal_thread(caller.pid, caller.thread, SLOW_SYNC_SIGNAL)
         return
     error_number = 0 if decision == _SKIP_CALL else decision
-    flags = _FLAG_CONTINUE if decision == _RUN_CALL else 0
-    fcntl.ioctl(listener, _IOCTL_NOTIF_SEND, _RESPONSE.pack(cookie, 0, -error_number, flags))
+    notifications.respond(listener, cookie, run=decision == _RUN_CALL, error_number=error_number)
 
 
 def _check_network(call: SystemCall, caller: CallingThread) -> int:
@@ -352,13 +342,7 @@ def _identify_thread(thread: int, arguments: tuple[int, ...]) -> CallingThread:
 def _has_running_threads(pid: int) -> bool:
     """Return whether a process has several threads, of which one runs or waits for the disk."""
     try:
-        threads = sorted(Path(f"/proc/{pid}/task").iterdir())
-        return len(threads) > 1 and any(_read_thread_state(thread) in b"RD" for thread in threads)
+        threads = notifications.threads_of(pid)
+        return len(threads) > 1 and notifications.is_any_running(threads)
     except OSError:  # a thread has just ended
         return True
-
-
-def _read_thread_state(thread_directory: Path) -> bytes:
-    """Return the state letter, which follows the parenthesized name in `stat`. See `proc(5)`."""
-    _, _, fields = (thread_directory / "stat").read_bytes().rpartition(b") ")
-    return fields[:1]

@@ -11,9 +11,7 @@ Filters are classic BPF. An instruction is (operation, skip if true, skip if fal
 import ctypes
 import errno
 from _thread import get_native_id  # programs get a replacement
-from collections.abc import Callable, Mapping
-from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from simharness.processes.containment.confinement import (
     ALLOW,
@@ -21,7 +19,6 @@ from simharness.processes.containment.confinement import (
     FAIL,
     IS_SUPPORTED,
     JUMP_IF_EQUAL,
-    JUMP_IF_SET,
     LIBC,
     LOAD,
     NOTIFY,
@@ -33,24 +30,19 @@ from simharness.processes.containment.confinement import (
     load_argument,
     prctl,
 )
+from simharness.processes.containment.notifications import LISTENER_FLAGS, can_read_memory, compile_rules
 from simharness.processes.containment.system_calls import (
-    HIDDEN_CALLS,
-    Condition,
     Resource,
-    SystemCall,
     calls_by_number,
 )
 from simharness.processes.shared.process_protocol import POWER_SIGNAL, SLOW_SYNC_SIGNAL, STOP_SIGNAL
 
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
 _PR_SET_PDEATHSIG: Final = 1
 _PR_SET_NAME: Final = 15
 _SIGKILL: Final = 9
-
-_FLAG_TSYNC: Final = 1
-_FLAG_NEW_LISTENER: Final = 8
-_FLAG_TSYNC_ESRCH: Final = 16
-_LISTENER_FLAGS: Final = _FLAG_NEW_LISTENER | _FLAG_TSYNC | _FLAG_TSYNC_ESRCH
-"""Create a listener, and filter all threads. Linux before 5.7 rejects this combination."""
 
 
 def end_with_parent() -> None:
@@ -96,15 +88,15 @@ def pass_calls_to_engine(control: int) -> int | None:
     Two calls are exempt: `sendmsg` on `control`, which hands the new descriptor to the engine, and
     `write` on `control + 1`, which becomes each program's channel to the engine.
     """
-    if not IS_SUPPORTED or not _engine_can_read_memory():
+    if not IS_SUPPORTED or not can_read_memory():
         return None
     calls = calls_by_number(ARCHITECTURE)
     instructions = [
         *_allow_on_descriptor("sendmsg", control),
         *_allow_on_descriptor("write", control + 1),
-        *_compile_rules(calls, NOTIFY),
+        *compile_rules(calls, NOTIFY),
     ]
-    listener = install_filter(instructions, _LISTENER_FLAGS)
+    listener = install_filter(instructions, LISTENER_FLAGS)
     return listener if listener >= 0 else None
 
 
@@ -123,31 +115,4 @@ def deny_calls(*denied: Resource) -> None:
     """Make all calls that use these resources fail with EPERM."""
     if IS_SUPPORTED:
         calls = {number: call for number, call in calls_by_number(ARCHITECTURE).items() if call.resource in denied}
-        install_filter(_compile_rules(calls, FAIL | errno.EPERM), 0)
-
-
-def _engine_can_read_memory() -> bool:
-    """Return whether the engine can read a call's arguments. Yama level 2 denies that even to ancestors."""
-    scope = Path("/proc/sys/kernel/yama/ptrace_scope")
-    return Path("/proc/self/mem").exists() and (not scope.exists() or int(scope.read_bytes()) <= 1)
-
-
-def _compile_rules(calls: Mapping[int, SystemCall], action: int) -> list[Instruction]:
-    """Return instructions that answer `calls` with `action`. The accumulator must hold the call number."""
-    instructions: list[Instruction] = []
-    for number, call in calls.items():
-        body = [(RETURN, 0, 0, action)] if call.condition is None else _compile_condition(call.condition, action)
-        instructions += [(JUMP_IF_EQUAL, 0, len(body), number), *body]
-    for name in HIDDEN_CALLS:
-        instructions += [(JUMP_IF_EQUAL, 0, 1, NUMBERS[name]), (RETURN, 0, 0, FAIL | errno.ENOSYS)]
-    return instructions
-
-
-def _compile_condition(condition: Condition, action: int) -> list[Instruction]:
-    """Return instructions that answer with `action` if the condition holds, and allow the call if not."""
-    return [
-        load_argument(condition.argument),
-        (JUMP_IF_SET, int(not condition.is_set), int(condition.is_set), condition.mask),
-        (RETURN, 0, 0, action),
-        (RETURN, 0, 0, ALLOW),
-    ]
+        install_filter(compile_rules(calls, FAIL | errno.EPERM), 0)

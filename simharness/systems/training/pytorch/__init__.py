@@ -1,0 +1,26 @@
+"""Ready-made properties for an unchanged PyTorch training script.
+
+Describe the script in a `Job`. `properties` runs its ranks as plain processes and kills them, and
+`simulated` runs them under `torchrun` on simulated machines. Both watch the script through the
+same probe, and judge its records with the same claims.
+
+Terms:
+
+- Step: one call of an optimizer's `step`.
+- Attempt: one start of all ranks, until they finish or crash.
+- Run: the attempts from an empty checkpoint directory to the end of the job.
+- Uninterrupted run: a run without a crash. All other runs are compared with it.
+
+Start reading at `suite.py`. `records.py` has what `guest/probe.py` observes. `gradients.py`, `samples.py` and
+`resume.py` judge it, and `runner/` starts and kills the processes. Only `guest/` imports torch.
+
+Example:
+    >>> from simharness.systems.training import pytorch
+    >>> JOB = pytorch.Job("train.py --batch 4", ranks=2, one_worker="--batch 8", checkpoints="checkpoints")
+    >>> TestTraining = pytorch.properties(JOB)  # doctest: +SKIP
+"""
+
+from simharness.systems.training.pytorch.job import Job
+from simharness.systems.training.pytorch.suite import properties
+
+__all__ = ["Job", "properties"]

@@ -1,0 +1,1 @@
+"""Code that runs inside a rank, beside the user's script. Start with `probe.py`."""

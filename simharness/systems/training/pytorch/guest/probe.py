@@ -1,0 +1,224 @@
+"""Observe an unchanged training script through hooks in torch, and report a `Step` for each optimizer step.
+
+The probe draws no random numbers from the script's generators and changes none of its tensors,
+except in a *frozen* run. There it undoes each update and switches dropout off, so that two runs with
+different numbers of ranks compute each gradient from the same weights. Otherwise an optimizer such
+as Adam would amplify their rounding errors from step to step.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import wraps
+from typing import Any, Final
+
+import torch
+from torch.optim import optimizer as optimizers
+
+from simharness.systems.training.pytorch.guest.batches import BatchTracker
+from simharness.systems.training.pytorch.guest.digests import (
+    digest,
+    random_states,
+    sketch,
+    tensors_in,
+    unordered_digest,
+    whole,
+)
+from simharness.systems.training.pytorch.records import Epoch, Step
+
+_DROPOUTS: Final = ("dropout", "dropout1d", "dropout2d", "dropout3d", "alpha_dropout", "feature_alpha_dropout")
+_NOT_SETTINGS: Final = ("params", "param_names", "lr")
+"""The entries of a parameter group that are not part of `Step.optimizer_state`."""
+
+
+class Probe:
+    """Collects what happens between two steps. Call `install` once, before the script starts.
+
+    Args:
+        report: Receives the records.
+        before_step: Called before each step. The runner may kill the process there.
+        is_frozen: See the docstring of the module.
+    """
+
+    def __init__(
+        self, report: Callable[[Epoch | Step], None], before_step: Callable[[], None], *, is_frozen: bool
+    ) -> None:
+        self._report = report
+        self._before_step = before_step
+        self._is_frozen = is_frozen
+        self._tracker = BatchTracker(report, self._note_random_states)
+        self._optimizers: list[Any] = []
+        self._is_in_model = False
+        self._open_step: _OpenStep | None = None
+        """The step in progress. An optimizer that wraps another calls the hooks twice, and the outer one counts."""
+
+        # Since the previous step:
+        self._random_states: dict[str, str] | None = None
+        """The states at its end. None until the script loads its first batch or calls its model."""
+        self._models: list[Any] = []
+        self._inputs: list[str] = []
+        self._input_shapes: set[tuple[int, ...]] = set()
+
+    def install(self) -> None:
+        """Hook into torch."""
+        optimizers.register_optimizer_step_pre_hook(self._begin_step)
+        optimizers.register_optimizer_step_post_hook(self._end_step)
+        # The global forward hook of torch would not see keyword arguments.
+        torch.nn.Module.__call__ = self._watching_calls(torch.nn.Module.__call__)
+        for owner in (torch.nn.Module, optimizers.Optimizer):
+            owner.zero_grad = self._watching_zero_grad(owner.zero_grad)
+        if hasattr(torch.compiler, "set_stance"):  # compiled code would bypass the hooks
+            torch.compiler.set_stance("force_eager")
+        if self._is_frozen:
+            _switch_dropout_off()
+        self._tracker.install()
+
+    def _note_random_states(self) -> None:
+        if self._random_states is None:
+            self._random_states = random_states()
+
+    def _watching_calls(self, call_module: Callable[..., Any]) -> Callable[..., Any]:
+        def call(module: Any, /, *args: Any, **kwargs: Any) -> Any:
+            if self._is_in_model or not _is_training(module):
+                return call_module(module, *args, **kwargs)
+            self._note_random_states()
+            self._note_call(module, tensors_in((args, list(kwargs.values()))))
+            self._is_in_model = True
+            try:
+                return call_module(module, *args, **kwargs)
+            finally:
+                self._is_in_model = False
+
+        return call
+
+    def _note_call(self, model: Any, tensors: Sequence[torch.Tensor]) -> None:
+        if not any(known is model for known in self._models):
+            self._models.append(model)
+        if tensors and tensors[0].dim() and tensors[0].grad_fn is None and not tensors[0].is_nested:
+            rows = whole(tensors[0])
+            self._inputs += map(digest, rows)
+            self._input_shapes.add(tuple(rows.shape[1:]))
+
+    def _watching_zero_grad(self, zero_grad: Callable[..., None]) -> Callable[..., None]:
+        @wraps(zero_grad)
+        def zero_and_forget(*args: Any, **kwargs: Any) -> None:
+            zero_grad(*args, **kwargs)
+            parameters = [parameter for model in self._models for parameter in model.parameters()]
+            if parameters and not _has_gradient(parameters):
+                self._tracker.counted.clear()
+
+        return zero_and_forget
+
+    def _begin_step(self, optimizer: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> None:
+        if self._open_step is not None and self._open_step.optimizer is not optimizer:
+            return
+        has_closure = any(map(callable, (*args[1:], *kwargs.values())))
+        # `torch.distributed.checkpoint` creates the state of an optimizer with a step that has no gradient.
+        if has_closure or self._models or _has_gradient(_parameters_of(optimizer)):
+            self._before_step()
+            self._open_step = _OpenStep(optimizer, has_closure=has_closure)
+
+    def _end_step(self, optimizer: Any, _args: object, _kwargs: object) -> None:
+        step = self._open_step
+        if step is None or step.optimizer is not optimizer:
+            return
+        self._open_step = None
+        if not any(known is optimizer for known in self._optimizers):
+            self._optimizers.append(optimizer)
+        gradients = step.gradients()
+        states = random_states()
+        states_before = self._random_states or states
+        self._report(
+            Step(
+                optimizer=[known is optimizer for known in self._optimizers].index(True),
+                weights_before=unordered_digest(step.weights),
+                weights_after=unordered_digest(step.parameters),
+                buffers=unordered_digest(buffer for model in self._models for buffer in _persistent_buffers(model)),
+                optimizer_state=step.optimizer_state,
+                learning_rates=step.learning_rates,
+                random_state={name: state for name, state in states.items() if state != states_before[name]},
+                gradient=unordered_digest(gradients),
+                gradient_sketch=sketch(gradients),
+                epsilon=self._tracker.epsilon,
+                batches=self._tracker.counted_batches(),
+                inputs=tuple(self._inputs),
+                input_shapes=tuple(sorted(self._input_shapes)),
+                has_batch_norm=self._tracker.has_batch_norm,
+            )
+        )
+        if self._is_frozen:
+            step.undo()
+        self._random_states = states
+        self._models = []
+        self._inputs = []
+        self._input_shapes = set()
+        self._tracker.counted.clear()
+        self._tracker.epsilon = 0.0
+        self._tracker.has_batch_norm = False
+
+
+class _OpenStep:
+    """What an optimizer holds when its step begins."""
+
+    def __init__(self, optimizer: Any, *, has_closure: bool) -> None:
+        self.optimizer = optimizer
+        self.parameters = _parameters_of(optimizer)
+        self.weights = [parameter.detach().clone() for parameter in self.parameters]
+        groups = optimizer.param_groups
+        self.learning_rates = tuple(float(group.get("lr") or 0) for group in groups)
+        settings = [{name: value for name, value in group.items() if name not in _NOT_SETTINGS} for group in groups]
+        states = [(parameter, optimizer.state.get(parameter)) for parameter in self.parameters]
+        self.optimizer_state = digest([settings, unordered_digest(states)])
+        # Lightning computes the gradient in the closure. Without one, the step may overwrite it.
+        self._gradients = None if has_closure else self._copy_gradients()
+
+    def gradients(self) -> list[torch.Tensor]:
+        """Return the gradients that the step has used. Call this after the step."""
+        return self._copy_gradients() if self._gradients is None else self._gradients
+
+    def _copy_gradients(self) -> list[torch.Tensor]:
+        return [whole(parameter.grad).clone() for parameter in self.parameters if parameter.grad is not None]
+
+    def undo(self) -> None:
+        """Restore the weights."""
+        for parameter, weight in zip(self.parameters, self.weights, strict=True):
+            parameter.data.copy_(weight)
+
+
+def _parameters_of(optimizer: Any) -> list[torch.Tensor]:
+    return [parameter for group in optimizer.param_groups for parameter in group["params"]]
+
+
+def _is_training(module: Any) -> bool:
+    return torch.is_grad_enabled() and any(parameter.requires_grad for parameter in module.parameters())
+
+
+def _has_gradient(parameters: Sequence[Any]) -> bool:
+    gradients = [parameter.grad for parameter in parameters if parameter.grad is not None]
+    # Only the local shard is read, because the ranks need not all get here.
+    return any(whole(gradient.to_local() if hasattr(gradient, "to_local") else gradient).any() for gradient in gradients)
+
+
+def _persistent_buffers(model: Any) -> list[torch.Tensor]:
+    return [
+        buffer
+        for module in model.modules()
+        for name, buffer in module.named_buffers(recurse=False)
+        if name not in module._non_persistent_buffers_set
+    ]
+
+
+def _switch_dropout_off() -> None:
+    functional = torch.nn.functional
+    attention = functional.scaled_dot_product_attention
+
+    def no_dropout(input: Any, *_args: Any, **_kwargs: Any) -> Any:
+        return input
+
+    def attention_without_dropout(
+        query: Any, key: Any, value: Any, attn_mask: Any = None, dropout_p: float = 0, *args: Any, **kwargs: Any
+    ) -> Any:
+        del dropout_p
+        return attention(query, key, value, attn_mask, 0.0, *args, **kwargs)
+
+    for name in _DROPOUTS:
+        setattr(functional, name, no_dropout)
+    functional.scaled_dot_product_attention = attention_without_dropout

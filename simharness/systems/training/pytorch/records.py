@@ -1,0 +1,115 @@
+"""What a rank is told to run, and what its probe reports. Both sides import this module, so it needs no torch.
+
+A *digest* is a short hash of exact bytes. The digest of several tensors does not depend on their order.
+"""
+
+from dataclasses import dataclass, field
+
+import msgspec
+
+
+class Command(msgspec.Struct, frozen=True):
+    """A script or a module, with its arguments."""
+
+    target: str
+    is_module: bool
+    arguments: tuple[str, ...]
+
+    def with_arguments(self, further: tuple[str, ...]) -> "Command":
+        """Return the command with further arguments at its end."""
+        return msgspec.structs.replace(self, arguments=(*self.arguments, *further))
+
+
+class Epoch(msgspec.Struct, frozen=True, kw_only=True, tag=True):
+    """One iteration over a `DataLoader`. It is reported at its first batch, and again at its last."""
+
+    number: int
+    """Counts the iterations over all loaders of the rank, including those for validation."""
+    dataset_size: int | None
+    """None for an `IterableDataset`."""
+    subset: tuple[int, ...] | None
+    """The indices that the loader draws from, if a `Subset` or the sampler restricts them."""
+    shuffles: bool
+    drops_last: bool
+    draws_freely: bool
+    """Whether the sampler does not promise each sample once, as with replacement."""
+    is_complete: bool = False
+    """Whether the loader has delivered its last batch."""
+
+
+class Batch(msgspec.Struct, frozen=True, kw_only=True):
+    """What a loader has delivered at once."""
+
+    epoch: int
+    position: int
+    indices: tuple[int, ...] | None
+    """The index of each sample in the dataset below all `Subset`s. None if the dataset has no integer indices."""
+    contents: tuple[str, ...]
+    """The digest of each sample, before the batch is collated."""
+    is_random: bool
+    """Whether loading the batch drew from a global random generator, as augmentation does."""
+    is_split: bool = False
+    """Whether the script has trained only on slices of the batch, so that we cannot tell on which samples."""
+
+
+class Step(msgspec.Struct, frozen=True, kw_only=True, tag=True):
+    """One optimizer step of one rank."""
+
+    optimizer: int
+    """Tells the optimizers of an attempt apart."""
+    weights_before: str
+    weights_after: str
+    buffers: str
+    """The digest of the model's persistent buffers, such as the statistics of BatchNorm."""
+    optimizer_state: str
+    """The digest of the state before the step, and of the settings other than the learning rate."""
+    learning_rates: tuple[float, ...]
+    random_state: dict[str, str]
+    """The digest of each global random generator that was drawn from since the previous step, by its module."""
+    gradient: str
+    gradient_sketch: tuple[str, ...]
+    """A random projection of the gradient, which nearly keeps distances. Hexadecimal, since JSON has no NaN."""
+    epsilon: float
+    """The machine epsilon of the least precise type in the forward pass."""
+    batches: tuple[Batch, ...]
+    """The batches whose backward pass has contributed to the gradient."""
+    inputs: tuple[str, ...]
+    """The digest of each row of the first tensor that the model was called with. This needs no loader."""
+    input_shapes: tuple[tuple[int, ...], ...]
+    """The distinct shapes of those rows."""
+    has_batch_norm: bool
+    """Whether the forward pass has normalised with the statistics of its own batch."""
+
+
+class Waiting(msgspec.Struct, frozen=True, tag=True):
+    """The rank is about to take a step or to exit, and waits until the runner lets it."""
+
+    is_at_exit: bool
+
+
+class Raised(msgspec.Struct, frozen=True, tag=True):
+    """The script has ended with an exception."""
+
+    description: str
+
+
+Record = Epoch | Step | Waiting | Raised
+
+
+@dataclass
+class RankLog:
+    """What one rank has reported in one attempt."""
+
+    steps: list[Step] = field(default_factory=list)
+    epochs: dict[int, Epoch] = field(default_factory=dict)
+
+    def add(self, record: Epoch | Step) -> None:
+        """Keep a record."""
+        if isinstance(record, Step):
+            self.steps.append(record)
+        else:
+            self.epochs[record.number] = record
+
+
+Logs = list[RankLog]
+"""The log of each rank of one attempt."""

@@ -1,0 +1,112 @@
+"""The runs without a crash that the properties of a job share, and the errors that rule out every verdict."""
+
+from functools import cached_property
+from typing import Final
+
+from simharness.support.errors import ArgumentError
+from simharness.systems.training.pytorch.job import words_of
+from simharness.systems.training.pytorch.records import Logs
+from simharness.systems.training.pytorch.resume import check_resumes
+from simharness.systems.training.pytorch.runner.attempt import Attempt
+from simharness.systems.training.pytorch.runner.runs import Runner
+from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError
+
+_QUOTED_LINES: Final = 12
+
+
+class UnusableJobError(ArgumentError):
+    """The script does not do what all comparisons need. Only the first property that notices reports it."""
+
+    def __init__(self, rule: str, output: str = "") -> None:
+        super().__init__("Job", rule)
+        self.output = output
+
+
+def quote_output(attempt: Attempt) -> str:
+    """Return the end of what the failed rank has printed."""
+    lines = attempt.outputs[attempt.failed_rank].splitlines()[-_QUOTED_LINES:]
+    return "\n".join([f"rank {attempt.failed_rank} printed:", *(f"  {line}" for line in lines)]) if lines else ""
+
+
+def require_steps(logs: Logs, output: str = "") -> None:
+    """Refuse a finished run in which a rank has taken no step."""
+    for rank, log in enumerate(logs):
+        if not log.steps:
+            rule = (
+                f"rank {rank} finishes without a step of a `torch.optim.Optimizer`, so there is nothing to judge. "
+                "Give the script arguments that make it train. It must not start its ranks itself"
+            )
+            raise UnusableJobError(rule, output)
+
+
+class References:
+    """Makes each run on first use."""
+
+    def __init__(self, runner: Runner) -> None:
+        self.runner = runner
+        self._resized: dict[int, Attempt] = {}
+
+    @cached_property
+    def _first(self) -> Attempt:
+        return self.runner.run_once(self.runner.job.ranks, ())
+
+    @cached_property
+    def _second(self) -> Attempt:
+        return self.runner.run_once(self.runner.job.ranks, (), number=1)
+
+    def uninterrupted(self) -> Attempt:
+        """Return the uninterrupted run.
+
+        Raises:
+            UnusableJobError: If it fails, or takes no step.
+        """
+        return _finished(self._first)
+
+    def deterministic(self) -> Attempt:
+        """Like `uninterrupted`, but refuse a job whose second run differs."""
+        first = self.uninterrupted()
+        second = _finished(self._second)
+        advice = (
+            "Seed `torch`, `numpy` and `random`, and sort any set of strings that the script iterates over. "
+            "If you deploy with a fixed PYTHONHASHSEED, add it to `env`"
+        )
+        for rank, (log, other) in enumerate(zip(first.logs, second.logs, strict=True)):
+            if log.steps[0].weights_before != other.steps[0].weights_before:
+                raise UnusableJobError(f"the script is not deterministic: two runs start with different weights on rank {rank}. {advice}")
+        try:
+            check_resumes([second.logs], first.logs)
+        except (ClaimFailedError, InconclusiveError) as error:
+            raise UnusableJobError(f"the script is not deterministic. In a second run, {error}. {advice}") from None
+        return first
+
+    def with_checkpoints(self) -> Attempt:
+        """Like `deterministic`, but refuse a job that saves nothing in its checkpoint directory."""
+        attempt = self.deterministic()
+        changes = [point.change for points in attempt.points for point in points if point.change]
+        if not any(change.is_checkpoint for change in changes):
+            elsewhere = f"It writes {changes[-1].path}" if changes else "Give it arguments that make it save"
+            directory = self.runner.job.checkpoints
+            raise UnusableJobError(f"the script saves nothing in its checkpoint directory, {directory!r}. {elsewhere}")
+        return attempt
+
+    def resized(self, ranks: int) -> Logs:
+        """Return a run without a crash that has another number of ranks."""
+        if ranks not in self._resized:
+            self._resized[ranks] = self.runner.run_once(ranks, self.runner.arguments_for(ranks))
+        return _finished(self._resized[ranks], f" with the arguments of `other_ranks` for {ranks}").logs
+
+    def frozen_pair(self) -> tuple[Logs, Logs]:
+        """Return frozen runs of the job, and of one worker."""
+        job = self.runner.job
+        frozen = self.runner.run_once(job.ranks, (), is_frozen=True)
+        if frozen.error:
+            raise InconclusiveError(f"the job does not finish when its updates are undone and dropout is off: {frozen.error}")
+        one_worker = self.runner.run_once(1, words_of(job.one_worker, "one_worker"), is_frozen=True)
+        return frozen.logs, _finished(one_worker, " with the arguments of `one_worker`").logs
+
+
+def _finished(attempt: Attempt, variant: str = "") -> Attempt:
+    if attempt.error:
+        raise UnusableJobError(f"it does not finish{variant}, even without a crash: {attempt.error}", quote_output(attempt))
+    require_steps(attempt.logs, quote_output(attempt))
+    return attempt

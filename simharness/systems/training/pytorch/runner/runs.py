@@ -1,0 +1,110 @@
+"""Run a job from an empty checkpoint directory to its end, restarting it after each crash."""
+
+import os
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from importlib.util import find_spec
+from pathlib import Path, PurePath
+from typing import Final
+
+from simharness.support.errors import UnavailableError
+from simharness.systems.training.pytorch.job import Job, leading_imports, words_of
+from simharness.systems.training.pytorch.runner.attempt import Attempt, run_attempt
+from simharness.systems.training.pytorch.runner.crashes import Crash
+from simharness.systems.training.pytorch.runner.requests import StartRank
+from simharness.systems.training.pytorch.runner.templates import TEMPLATES
+from simharness.systems.training.pytorch.runner.workspace import Workspace
+
+_HASH_SEEDS: Final = ("1", "2")
+"""Each new interpreter orders a set of strings differently, but forks agree. So the ranks and attempts alternate
+between two interpreters. Otherwise a vocabulary from `list(set(words))` would survive every restart."""
+
+
+class Runner:
+    """Runs one job in its real directory `project`."""
+
+    def __init__(self, job: Job, project: Path) -> None:
+        self.job = job
+        self._project = project
+        self._command = job.parsed_command()
+        self._imports = leading_imports(self._command, project)
+
+    def run(self, crashes: Sequence[Crash]) -> list[Attempt]:
+        """Return the attempts of a run. It ends early if an attempt fails by itself, or finishes before its crash."""
+        attempts: list[Attempt] = []
+        ranks = self.job.ranks
+        with self._workspace() as workspace:
+            for crash in (*crashes, None):
+                arguments = self.arguments_for(ranks)
+                if attempts:
+                    arguments += self.job.restart_arguments(workspace.checkpoints)
+                attempt = self._attempt(workspace, ranks, arguments, crash=crash, number=len(attempts))
+                attempts.append(attempt)
+                if crash is None or attempt.error or not attempt.struck:
+                    break
+                ranks = crash.restart_ranks or self.job.ranks
+        return attempts
+
+    def run_once(self, ranks: int, arguments: tuple[str, ...], *, is_frozen: bool = False, number: int = 0) -> Attempt:
+        """Return the only attempt of a run without crashes. Attempts with odd and even numbers differ in their hash seeds."""
+        with self._workspace() as workspace:
+            return self._attempt(workspace, ranks, arguments, number=number, is_frozen=is_frozen)
+
+    def arguments_for(self, ranks: int) -> tuple[str, ...]:
+        """Return the further arguments that the job declares for a number of ranks."""
+        return words_of(self.job.other_ranks.get(ranks, ()), "other_ranks")
+
+    @contextmanager
+    def _workspace(self) -> Iterator[Workspace]:
+        job = self.job
+        if find_spec("torch") is None:
+            raise UnavailableError("this test needs PyTorch: pip install 'simharness[torch]'")
+        with tempfile.TemporaryDirectory(prefix="simharness-", ignore_cleanup_errors=True) as root:
+            env = {**os.environ, **job.environment()}
+            workspace = Workspace(Path(root).resolve(), self._project, job.checkpoints, job.writable, env)
+            # A script may find its checkpoints through `Path(__file__).resolve()`, which follows a link.
+            workspace.copy(PurePath(self._command.target))
+            yield workspace
+
+    def _attempt(
+        self,
+        workspace: Workspace,
+        ranks: int,
+        arguments: tuple[str, ...],
+        *,
+        number: int,
+        crash: Crash | None = None,
+        is_frozen: bool = False,
+    ) -> Attempt:
+        request = StartRank(
+            env={"TMPDIR": str(workspace.temporary), "PWD": str(workspace.working_directory)},
+            command=self._command.with_arguments(arguments),
+            project=str(workspace.project),
+            working_directory=str(workspace.working_directory),
+            is_frozen=is_frozen,
+        )
+        try:
+            starts = []
+            for rank in range(ranks):
+                env = {"PYTHONHASHSEED": _HASH_SEEDS[(number + rank) % len(_HASH_SEEDS)], **self.job.environment()}
+                template = TEMPLATES.get(env, self._project, self._variables_of(rank, ranks), self._imports)
+                starts.append((template, request))
+            return run_attempt(starts, workspace, crash, self.job.timeout_seconds)
+        except BaseException:
+            TEMPLATES.close()  # their channels may hold answers that nothing will read
+            raise
+
+    def _variables_of(self, rank: int, ranks: int) -> dict[str, str]:
+        """Return what `torchrun --standalone` sets for a rank, except for the port."""
+        if self.job.ranks == ranks == 1:
+            return {}
+        return {
+            **dict.fromkeys(("RANK", "LOCAL_RANK", "ROLE_RANK"), str(rank)),
+            **dict.fromkeys(("WORLD_SIZE", "LOCAL_WORLD_SIZE", "ROLE_WORLD_SIZE"), str(ranks)),
+            "GROUP_RANK": "0",
+            "GROUP_WORLD_SIZE": "1",
+            "TORCHELASTIC_RUN_ID": "simharness",
+            "MASTER_ADDR": "127.0.0.1",
+            "GLOO_SOCKET_IFNAME": "lo",
+        }

@@ -1,0 +1,193 @@
+"""The claims that each sample counts once in an epoch, and that a shuffled order changes between epochs.
+
+An *epoch* of the job is the nth iteration of each rank over a dataset, among the iterations whose
+batches have counted. Samples are known by their indices, so duplicate rows and augmentation do not matter.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import pairwise, zip_longest
+from typing import Final, NamedTuple
+
+from simharness.search.coverage.fault_coverage import counted
+from simharness.systems.training.pytorch.records import Batch, Epoch, Logs, RankLog
+from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError, NotApplicableError
+
+_MIN_SHUFFLED: Final = 10
+"""Fewer samples could keep their order by chance."""
+
+
+class _Use(NamedTuple):
+    """A sample that has counted."""
+
+    step: int
+    rank: int
+    sample: int
+    content: str
+
+
+@dataclass
+class _RankEpoch:
+    """The share of one rank in an epoch."""
+
+    loader: Epoch
+    uses: list[_Use]
+    batch_size: int
+
+
+@dataclass
+class _JobEpoch:
+    """One epoch of the job."""
+
+    number: int
+    """Counts from 1."""
+    shares: list[_RankEpoch]
+
+    @property
+    def uses(self) -> list[_Use]:
+        return sorted((use for share in self.shares for use in share.uses), key=lambda use: (use.step, use.rank))
+
+    @property
+    def expected(self) -> set[int]:
+        """The samples that the loaders draw from."""
+        samples: set[int] = set()
+        for share in self.shares:
+            loader = share.loader
+            samples.update(range(loader.dataset_size or 0) if loader.subset is None else loader.subset)
+        return samples
+
+    @property
+    def global_batch(self) -> int:
+        return sum(share.batch_size for share in self.shares)
+
+
+def check_sample_accounting(logs: Logs) -> None:
+    """Check that each sample counts once in each epoch, apart from the sampler's padding and `drop_last`."""
+    datasets = [epochs for epochs in _epochs_by_dataset(logs) if not epochs[0].shares[0].loader.draws_freely]
+    if not datasets:
+        raise NotApplicableError("the sampler draws with replacement, or only some of the samples")
+    for epochs in datasets:
+        for epoch in epochs:
+            _check_repeats(epoch)
+        # A job may stop in the middle of its last epoch.
+        for epoch in epochs[:-1] or epochs:
+            _check_missing(epoch, is_last=epoch is epochs[-1])
+
+
+def _check_repeats(epoch: _JobEpoch) -> None:
+    uses = epoch.uses
+    size = len(epoch.expected)
+    # A sampler repeats the fewest samples that give each rank the same number of samples, or of full batches.
+    paddings = (-size % len(epoch.shares), -size % epoch.global_batch)
+    repeats = len(uses) - len({use.sample for use in uses})
+    if repeats == 0 or (repeats in paddings and len(uses) == size + repeats):
+        return
+    first_uses: dict[int, _Use] = {}
+    is_other_data = False
+    for use in uses:
+        first = first_uses.setdefault(use.sample, use)
+        if first is use:
+            continue
+        if first.rank != use.rank and first.content != use.content:
+            is_other_data = True
+            continue
+        raise ClaimFailedError(
+            f"step {use.step}, rank {use.rank}: sample {use.sample} counts again in epoch {epoch.number}. "
+            f"It has counted in step {first.step} on rank {first.rank}. The epoch has {counted(repeats, 'repeat')}"
+        )
+    assert is_other_data
+    raise InconclusiveError(
+        f"in epoch {epoch.number}, the ranks load the same indices, but get different data. Either each has a dataset "
+        "of its own, or they repeat each other's samples with random augmentation"
+    )
+
+
+def _check_missing(epoch: _JobEpoch, *, is_last: bool) -> None:
+    uses = epoch.uses
+    expected = epoch.expected
+    missing = sorted(expected - {use.sample for use in uses})
+    drops_last = any(share.loader.drops_last for share in epoch.shares)
+    if not missing or (drops_last and len(missing) < epoch.global_batch):
+        return
+    summary = f"{len(missing)} of {len(expected)} samples do not count in epoch {epoch.number}, such as sample {missing[0]}"
+    if is_last:
+        raise InconclusiveError(f"{summary}, but the job may have stopped early. Train for two epochs")
+    if not all(share.loader.is_complete for share in epoch.shares):
+        raise InconclusiveError(f"{summary}, but the script has left the loader before its end")
+    by_rank = ", ".join(f"{len(share.uses)} on rank {share.uses[0].rank}" for share in epoch.shares)
+    raise ClaimFailedError(f"steps {uses[0].step} to {uses[-1].step}: {summary}. The samples that count: {by_rank}")
+
+
+def check_epochs_shuffled(logs: Logs) -> None:
+    """Check that no epoch of a loader that shuffles has the order of the previous one."""
+    shuffled = [epochs for epochs in _epochs_by_dataset(logs) if epochs[0].shares[0].loader.shuffles]
+    if not shuffled:
+        raise NotApplicableError("the sampler does not shuffle")
+    for epochs in shuffled:
+        orders_changed = [_has_new_order(earlier, later) for earlier, later in pairwise(epochs)]
+        if not any(orders_changed):
+            raise InconclusiveError(f"train for two epochs of at least {_MIN_SHUFFLED} samples, to compare their order")
+
+
+def _has_new_order(earlier: _JobEpoch, later: _JobEpoch) -> bool:
+    """Return False if the orders agree, but are too short to tell. The later epoch may be incomplete."""
+    pairs = [
+        (earlier_use.sample, later_use.sample)
+        for earlier_share, later_share in zip(earlier.shares, later.shares, strict=False)
+        for earlier_use, later_use in zip(earlier_share.uses, later_share.uses, strict=False)
+    ]
+    if any(before != after for before, after in pairs):
+        return True
+    if len(pairs) < _MIN_SHUFFLED:
+        return False
+    raise ClaimFailedError(
+        f"step {later.uses[0].step}, all ranks: epoch {later.number} has the samples of epoch {earlier.number} in the "
+        "same order, although the sampler shuffles. A `DistributedSampler` needs `set_epoch`"
+    )
+
+
+def _epochs_by_dataset(logs: Logs) -> list[list[_JobEpoch]]:
+    """Return the epochs over each dataset. A script may rebuild a dataset for each epoch, so we know it by its size."""
+    shares_by_rank = [list(_shares_of(rank, log)) for rank, log in enumerate(logs)]
+    sizes_by_rank = [list(dict.fromkeys(share.loader.dataset_size for share in shares)) for shares in shares_by_rank]
+    if any(Counter(sizes) != Counter(sizes_by_rank[0]) for sizes in sizes_by_rank):
+        raise InconclusiveError("the datasets of the ranks differ in size, so we cannot tell what an epoch should contain")
+    datasets = []
+    for size in sizes_by_rank[0]:
+        own = [[share for share in shares if share.loader.dataset_size == size] for shares in shares_by_rank]
+        rounds = enumerate(zip_longest(*own), 1)
+        datasets.append([_JobEpoch(number, [share for share in shares if share]) for number, shares in rounds])
+    return datasets
+
+
+def _shares_of(rank: int, log: RankLog) -> Sequence[_RankEpoch]:
+    shares: dict[int, _RankEpoch] = {}
+    for step_number, batch in _counted_batches(rank, log):
+        loader = log.epochs[batch.epoch]
+        if loader.dataset_size is None or batch.indices is None:
+            raise InconclusiveError("the dataset has no length or no integer indices, like an `IterableDataset`")
+        if batch.is_split:
+            raise InconclusiveError(f"step {step_number}, rank {rank}: the script trains on slices of its loader's batch")
+        share = shares.setdefault(batch.epoch, _RankEpoch(loader, [], len(batch.indices)))
+        samples = zip_longest(batch.indices, batch.contents[: len(batch.indices)], fillvalue="")
+        share.uses += [_Use(step_number, rank, int(index), str(content)) for index, content in samples]
+    return list(shares.values())
+
+
+def _counted_batches(rank: int, log: RankLog) -> Iterator[tuple[int, Batch]]:
+    """Yield each batch with the number of its first step. Several optimizers may train on one batch, as in a GAN."""
+    optimizers_by_batch: dict[tuple[int, int], set[int]] = {}
+    for number, step in enumerate(log.steps, 1):
+        for batch in step.batches:
+            optimizers = optimizers_by_batch.setdefault((batch.epoch, batch.position), set())
+            if step.optimizer in optimizers:
+                raise InconclusiveError(f"step {number}, rank {rank}: the script trains again on a batch that it has kept")
+            if not optimizers:
+                yield number, batch
+            optimizers.add(step.optimizer)
+    if not optimizers_by_batch:
+        raise InconclusiveError(
+            f"no batch of a DataLoader reaches a gradient on rank {rank}. Either the script uses none, "
+            "or the data leaves torch before it reaches the model, or the loader's workers are not forked"
+        )

@@ -1,0 +1,254 @@
+"""`properties`, which turns a job into pytest tests that run its ranks as plain processes."""
+
+import shlex
+import sys
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
+from pathlib import Path
+from random import Random
+from typing import Final
+
+import pytest
+
+from simharness.pytest_plugin.plugin import load_session_hooks
+from simharness.pytest_plugin.status_line import StatusLine
+from simharness.search import session_options
+from simharness.search.coverage.fault_coverage import counted
+from simharness.search.failure_paths import file_name
+from simharness.search.settings import OwnSettings, with_search_seed
+from simharness.support.errors import ArgumentError, RefusedError
+from simharness.support.process_state import ended_by_signals
+from simharness.support.safe_repr import shown, without_controls
+from simharness.systems.training.pytorch import crash_search, gradients, samples
+from simharness.systems.training.pytorch.crash_report import SavedFailure, describe_failure
+from simharness.systems.training.pytorch.crash_search import CrashSearch, Example, Examples, Limits
+from simharness.systems.training.pytorch.job import Job, project_of
+from simharness.systems.training.pytorch.references import References, UnusableJobError
+from simharness.systems.training.pytorch.runner.crashes import Crash, Position
+from simharness.systems.training.pytorch.runner.runs import Runner
+from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError, NotApplicableError
+
+_MAX_EXAMPLES: Final = 100
+"""For the single crashes of one property. A job with two ranks, six steps and three saves has fewer."""
+_SINGLES_PER_PAIR: Final = 5
+
+
+class _Test:
+    """One running test of a job. Each public method is a property, and raises as `verdicts.py` describes."""
+
+    def __init__(self, references: References, examples: Examples, request: pytest.FixtureRequest) -> None:
+        self._references = references
+        self._examples = examples
+        self._job = references.runner.job
+        self._name = request.node.name
+        self._node_id = request.node.nodeid
+        self._path = request.path
+        load_session_hooks(request.config)
+        self._session = session_options.current()
+        self._options = with_search_seed(self._session.options, OwnSettings())
+        self.status = StatusLine(request.config)
+
+    def train_progress(self) -> None:
+        """The job finishes without a crash."""
+        self._references.uninterrupted()
+
+    def train_replicas_identical(self) -> None:
+        """All ranks have the same weights around each step."""
+        gradients.check_replicas(self._references.uninterrupted().logs)
+
+    def train_sample_accounting(self) -> None:
+        """Each sample counts once in an epoch."""
+        samples.check_sample_accounting(self._references.uninterrupted().logs)
+
+    def train_epochs_shuffled(self) -> None:
+        """A shuffled order changes between epochs."""
+        samples.check_epochs_shuffled(self._references.uninterrupted().logs)
+
+    def train_update_matches_reference(self) -> None:
+        """The ranks compute the gradient of one worker."""
+        self._references.deterministic()
+        gradients.check_equals_one_worker(*self._references.frozen_pair())
+
+    def train_resumes(self) -> None:
+        """After SIGKILL at any step or file change, the job resumes and equals the uninterrupted run."""
+        self._search(crash_search.single_kills(self._references.with_checkpoints()))
+
+    def train_resumes_after_sigterm(self) -> None:
+        """After SIGTERM at any step, the job exits, resumes and equals the uninterrupted run."""
+        self._search(crash_search.single_terminations(self._references.with_checkpoints()))
+
+    def train_resumes_with_other_ranks(self) -> None:
+        """The job resumes with another number of ranks, and continues with the same state and samples."""
+        singles = crash_search.single_resizes(self._references.with_checkpoints(), list(self._job.other_ranks))
+        self._search(singles, with_pairs=False)
+
+    def _search(self, singles: Sequence[Crash], *, with_pairs: bool = True) -> None:
+        saved = SavedFailure(Path(self._session.root, "training", file_name(self._node_id, self._name)))
+        known = saved.load()
+        if known is not None and self._fits_job(known) and self._fails(known):
+            raise self._report(known, saved)
+
+        limits = self._limits(len(singles), with_pairs=with_pairs)
+        search = CrashSearch(self._examples, singles, limits, lambda text: self.status.show(f"{self._name}: {text}"))
+        failure = search.find_failure(Random(self._options.seed))  # noqa: S311  # no secret
+        if failure is not None:
+            raise self._report(failure, saved)
+        saved.remove()
+        for example, result in search.tried.items():
+            if result.error is not None:
+                raise InconclusiveError(describe_failure(example, result))
+        self._require_resumption(singles)
+
+        tried = sum(len(example) == 1 and len(result.attempts) > 1 for example, result in search.tried.items())
+        if tried == 0:
+            raise InconclusiveError("no crash has been tried. Allow more time or examples")
+        if tried < len(singles):
+            self.status.announce(f"{self._name}: tried {tried} of {len(singles)} single crashes (--sim-all-faults tries more)")
+
+    def _fits_job(self, example: Example) -> bool:
+        """Return whether a saved example can still run, since the job may have changed."""
+        has_victims = all((crash.rank or 0) < self._job.ranks for crash in example)
+        return has_victims and all(crash.restart_ranks in (None, *self._job.other_ranks) for crash in example)
+
+    def _fails(self, example: Example) -> bool:
+        return isinstance(self._examples.result_of(example).error, ClaimFailedError)
+
+    def _limits(self, single_count: int, *, with_pairs: bool) -> Limits:
+        options = self._options
+        stopwatch = self._session.observer.stopwatch
+        maximum = options.examples or options.profile.examples(_MAX_EXAMPLES)
+        is_open_ended = options.seconds or (options.all_faults and not options.examples)
+        singles = single_count if is_open_ended else min(single_count, maximum)
+        pairs = max(1, singles * maximum // _MAX_EXAMPLES // _SINGLES_PER_PAIR)
+        if options.seconds or options.examples:
+            pairs = single_count**2 if options.seconds else maximum - singles
+        shrink_seconds = (options.shrink_seconds or 0) if options.profile.shrinks else 0
+        return Limits(
+            singles=singles,
+            pairs=pairs if with_pairs else 0,
+            is_time_up=stopwatch(options.seconds) if options.seconds else lambda: False,
+            start_shrinking=partial(stopwatch, shrink_seconds),
+        )
+
+    def _require_resumption(self, singles: Sequence[Crash]) -> None:
+        """A job that always starts again from the beginning would equal the uninterrupted run too."""
+        uninterrupted = self._references.with_checkpoints()
+        last = Position(len(uninterrupted.logs[0].steps) - 1)
+        example = (next(crash for crash in singles if crash.position == last and crash.rank is None),)
+        result = self._examples.result_of(example)
+        if result.error is not None:
+            raise type(result.error)(describe_failure(example, result))
+        if result.skips[-1] != 0:
+            return
+        points = [point for points in uninterrupted.points for point in points]
+        if any(point.change and point.change.is_checkpoint and 0 < point.position.steps <= last.steps for point in points):
+            raise ClaimFailedError(
+                f"after a crash before step {last.steps + 1}, the job starts again at step 1, although it has written to its "
+                "checkpoint directory. If it needs arguments to resume, give them as `resume`"
+            )
+        raise InconclusiveError("the job saves no checkpoint before its last step, so it never resumes. Make it save more often")
+
+    def _report(self, example: Example, saved: SavedFailure) -> ClaimFailedError:
+        result = self._examples.result_of(example)
+        _, separator, names = self._node_id.partition("::")
+        command = shlex.join(("pytest", f"{self._session.test_file or self._path}{separator}{names}", *self._options.words()))
+        lines = [describe_failure(example, result), f"replay: {command}"]
+        if saved.save(example, result):
+            lines.append(f"output of the ranks: {self._options.artefacts}/training/{saved.directory.name}/")
+        return ClaimFailedError("\n".join(lines))
+
+
+_APPLIES: Final[dict[Callable[[_Test], None], Callable[[Job], object]]] = {
+    _Test.train_progress: lambda _: True,
+    _Test.train_replicas_identical: lambda job: job.ranks > 1,
+    _Test.train_sample_accounting: lambda _: True,
+    _Test.train_epochs_shuffled: lambda _: True,
+    _Test.train_update_matches_reference: lambda job: job.one_worker is not None,
+    _Test.train_resumes: lambda job: job.checkpoints,
+    _Test.train_resumes_after_sigterm: lambda job: job.checkpoints,
+    _Test.train_resumes_with_other_ranks: lambda job: job.other_ranks,
+}
+"""The properties, quickest first, each with the condition under which a job has it."""
+
+
+class _Suite:
+    """The state that the tests of one job share."""
+
+    def __init__(self, runner: Runner) -> None:
+        self._references = References(runner)
+        self._examples = Examples(self._references)
+        self._reporters: dict[str, str] = {}
+        """For each error of the job itself: the test that has reported it."""
+
+    def run(self, claim: Callable[[_Test], None], request: pytest.FixtureRequest) -> None:
+        """Run a property, and turn its verdict into an outcome of pytest, without a traceback."""
+        test = _Test(self._references, self._examples, request)
+        try:
+            with ended_by_signals():
+                test.status.show(f"{request.node.name}: running the job")
+                claim(test)
+        except NotApplicableError as reason:
+            outcome = partial(pytest.skip, f"does not apply: {reason}")
+        except InconclusiveError as reason:
+            remedy = f'To do without this claim, pass `without=["{claim.__name__}"]`'
+            outcome = _failing(f"Inconclusive: {reason}\n{remedy}")
+        except ClaimFailedError as violation:
+            outcome = _failing(str(violation))
+        except RefusedError as error:
+            outcome = self._report_once(error, request)
+        else:
+            return
+        finally:
+            test.status.clear()
+        outcome()
+
+    def _report_once(self, error: RefusedError, request: pytest.FixtureRequest) -> "partial[object]":
+        name = request.node.name
+        reporter = self._reporters.get(str(error), name)
+        if reporter != name:
+            return partial(pytest.skip, f"see the error of {reporter}")
+        if request.node.get_closest_marker("xfail") is None:  # otherwise no test would fail
+            self._reporters[str(error)] = name
+        return _failing(f"{error}\n{error.output if isinstance(error, UnusableJobError) else ''}".rstrip())
+
+
+def _failing(text: str) -> "partial[object]":
+    return partial(pytest.fail, without_controls(text), pytrace=False)
+
+
+def properties(job: Job, *, without: Collection[str] = ()) -> type:
+    """Return a test class with each property that applies to `job`. Assign it to a name in a test module.
+
+    The ranks are plain processes on this machine, which needs Linux. docs/reference/pytorch.md lists the properties.
+
+    Args:
+        job: The training script.
+        without: The names of properties to leave out, such as `"train_sample_accounting"`.
+
+    Raises:
+        InputError: If an argument is wrong, or the script does not exist.
+
+    Example:
+        >>> from simharness.systems.training import pytorch
+        >>> JOB = pytorch.Job("-m lab.train", ranks=2, checkpoints="out")
+        >>> TestTraining = pytorch.properties(JOB, without=["train_epochs_shuffled"])  # doctest: +SKIP
+    """
+    if not isinstance(job, Job):
+        raise ArgumentError("pytorch.properties(job)", f"must be a `pytorch.Job`, not {shown(job)}")
+    names = [claim.__name__ for claim in _APPLIES]
+    if not isinstance(without, list | tuple | set) or any(name not in names for name in without):
+        raise ArgumentError("pytorch.properties(without)", f"must be a list of these names: {', '.join(names)}")
+    caller = sys._getframe(1).f_globals  # noqa: SLF001  # as `collections.namedtuple` does
+    suite = _Suite(Runner(job, project_of(job, caller.get("__file__", "./module"))))
+
+    def test_of(claim: Callable[[_Test], None]) -> Callable[..., None]:
+        def test(_self: object, request: pytest.FixtureRequest) -> None:
+            __tracebackhide__ = True
+            suite.run(claim, request)
+
+        test.__doc__ = claim.__doc__
+        return test
+
+    claims = [claim for claim, applies in _APPLIES.items() if applies(job) and claim.__name__ not in without]
+    tests = {f"test_{claim.__name__}": test_of(claim) for claim in claims}
+    return type("TrainingProperties", (), {"__module__": caller["__name__"], "__test__": True, **tests})
