@@ -95,8 +95,10 @@ class BatchTracker(TorchFunctionMode):
         result = func(*args, **kwargs)
         if func is torch.nn.functional.batch_norm and kwargs.get("training"):
             self.has_batch_norm = True
-        outputs = tensors_in(result) if isinstance(result, torch.Tensor | tuple | list) else ()
-        sources = [tensor for tensor in tensors_in((args, kwargs)) if tensor in self._marks] if outputs else ()
+        outputs = _direct_tensors([result])
+        if not outputs:
+            return result
+        sources = [tensor for tensor in _direct_tensors([*args, *kwargs.values()]) if tensor in self._marks]
         for output in outputs:
             if output.grad_fn is not None and output.is_floating_point():
                 self.epsilon = max(self.epsilon, torch.finfo(output.dtype).eps)
@@ -114,6 +116,17 @@ class BatchTracker(TorchFunctionMode):
 
     def _count(self, batches: Sequence[Batch], _gradients: object) -> None:
         self.counted.update(batches)
+
+
+def _direct_tensors(values: Sequence[Any]) -> list[torch.Tensor]:
+    """Like `tensors_in`, for the arguments or results of a torch function. Each call pays for this."""
+    tensors = []
+    for value in values:
+        if isinstance(value, torch.Tensor):
+            tensors.append(value)
+        elif isinstance(value, tuple | list):
+            tensors += [item for item in value if isinstance(item, torch.Tensor)]
+    return tensors
 
 
 def _sliced(batches: frozenset[Batch], source: torch.Tensor, output: torch.Tensor) -> frozenset[Batch]:

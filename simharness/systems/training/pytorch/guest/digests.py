@@ -3,27 +3,43 @@
 import hashlib
 import math
 import random
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final
+from collections.abc import Callable, Iterable, Mapping
+from functools import wraps
+from typing import Any, Final, ParamSpec, TypeVar
 
 import numpy as np
 import torch
 
+_P = ParamSpec("_P")
+_T = TypeVar("_T")
+
 _SKETCH_SIZE: Final = 32
 _PLAIN_TYPES: Final = (str, bytes, int, float, type(None))
+_LEAF_TYPES: Final = (torch.Tensor, *_PLAIN_TYPES)
 
 
-def leaves_of(value: Any) -> Iterator[Any]:
-    """Yield the values inside nested lists, tuples, mappings and data classes."""
+def untracked(function: Callable[_P, _T]) -> Callable[_P, _T]:
+    """Hide the torch calls of our own function from `BatchTracker`, which would slow them down several times."""
+
+    @wraps(function)
+    def call(*args: _P.args, **kwargs: _P.kwargs) -> _T:
+        with torch._C.DisableTorchFunction():
+            return function(*args, **kwargs)
+
+    return call
+
+
+def leaves_of(value: Any) -> list[Any]:
+    """Return the values inside nested lists, tuples, mappings and data classes."""
+    if isinstance(value, _LEAF_TYPES):
+        return [value]
     if isinstance(value, Mapping):
         value = [value[key] for key in sorted(value, key=str)]
     elif hasattr(type(value), "__dataclass_fields__"):
         value = [getattr(value, name, None) for name in value.__dataclass_fields__]
     if isinstance(value, list | tuple):
-        for item in value:
-            yield from leaves_of(item)
-    else:
-        yield value
+        return [leaf for item in value for leaf in leaves_of(item)]
+    return [value]
 
 
 def tensors_in(value: Any) -> list[torch.Tensor]:
@@ -40,6 +56,7 @@ def whole(tensor: Any) -> torch.Tensor:
     return dense
 
 
+@untracked
 def digest(value: Any) -> str:
     """Return the digest of a nested value. Of an unknown object, only the type counts: its text may hold an address."""
     hasher = hashlib.blake2b(digest_size=6)
@@ -79,8 +96,9 @@ def sketch(tensors: Iterable[torch.Tensor]) -> tuple[str, ...]:
 
 def random_states() -> dict[str, str]:
     """Return the digest of each global random generator, by its module."""
+    _, words, next_gaussian = random.getstate()
     return {
         "torch": digest(torch.get_rng_state()),
         "numpy": digest(np.random.get_state()),  # noqa: NPY002  # scripts use the global generator
-        "random": digest(repr(random.getstate())),
+        "random": digest([hash(words), next_gaussian]),
     }

@@ -20,6 +20,7 @@ from simharness.systems.training.pytorch.guest.digests import (
     sketch,
     tensors_in,
     unordered_digest,
+    untracked,
     whole,
 )
 from simharness.systems.training.pytorch.records import Epoch, Step
@@ -89,6 +90,7 @@ class Probe:
 
         return call
 
+    @untracked
     def _note_call(self, model: Any, tensors: Sequence[torch.Tensor]) -> None:
         if not any(known is model for known in self._models):
             self._models.append(model)
@@ -116,6 +118,7 @@ class Probe:
             self._before_step()
             self._open_step = _OpenStep(optimizer, has_closure=has_closure)
 
+    @untracked
     def _end_step(self, optimizer: Any, _args: object, _kwargs: object) -> None:
         step = self._open_step
         if step is None or step.optimizer is not optimizer:
@@ -158,6 +161,7 @@ class Probe:
 class _OpenStep:
     """What an optimizer holds when its step begins."""
 
+    @untracked
     def __init__(self, optimizer: Any, *, has_closure: bool) -> None:
         self.optimizer = optimizer
         self.parameters = _parameters_of(optimizer)
@@ -191,6 +195,7 @@ def _is_training(module: Any) -> bool:
     return torch.is_grad_enabled() and any(parameter.requires_grad for parameter in module.parameters())
 
 
+@untracked
 def _has_gradient(parameters: Sequence[Any]) -> bool:
     gradients = [parameter.grad for parameter in parameters if parameter.grad is not None]
     # Only the local shard is read, because the ranks need not all get here.
