@@ -31,7 +31,7 @@ _PROCESS_MODULES: Final = ("multiprocessing", "subprocess")
 """These count only when the project itself imports them. Many libraries import them for an optional
 feature, as uvicorn does for its workers."""
 _WORKER_OPTIONS: Final = ("--workers", "--reload")
-_SETTINGS_OF_EXECUTABLES: Final = ("directory", "files", "setup", "base_steps", "stop_signal")
+_SETTINGS_OF_EXECUTABLES: Final = ("directory", "files", "volumes", "setup", "base_steps", "stop_signal")
 
 
 class Runtime(NamedTuple):

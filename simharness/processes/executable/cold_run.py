@@ -4,11 +4,16 @@ The run is *cold* because every request is really executed. `run_cache.py` has a
 reuses the replies and snapshots of earlier runs.
 """
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from simharness.processes.executable.tracer_process import TracerConnection, TracerProcess
 from simharness.processes.tracer.shared.client import TracerClient, TracerMessage, TracerRequest
 from simharness.processes.tracer.shared.protocol import Boot, Reply, Stop
+
+_VOLUME_DISK: Final = -1
+"""The run's number for the disk that stores its volumes. No peer has this index."""
 
 
 class ColdRun(TracerClient):
@@ -40,15 +45,20 @@ class ColdRun(TracerClient):
     def _send(self, message: TracerMessage) -> Reply:
         if isinstance(message, Boot):
             self._running[message.disk] = message
-            if message.disk not in self._disks:
-                self._disks[message.disk] = self._root.new_disk(self)
+            if message.volumes:
+                message = replace(message, volume_disk=self._tracer_number(_VOLUME_DISK))
             if self._connection is self._root:
                 message = replace(message, unused_disks=self._root.take_unused_disks())
         elif isinstance(message, Stop):
             del self._running[message.disk]
         if isinstance(message, TracerRequest):
-            message = replace(message, disk=self._disks[message.disk])
+            message = replace(message, disk=self._tracer_number(message.disk))
         return self._connection.exchange(message)
+
+    def _tracer_number(self, disk: int) -> int:
+        if disk not in self._disks:
+            self._disks[disk] = self._root.new_disk(self)
+        return self._disks[disk]
 
     def abandon(self) -> None:
         """End the tracer."""

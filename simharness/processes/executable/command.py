@@ -40,6 +40,7 @@ from simharness.support.file_digests import digest_of_version, file_digest
 from simharness.support.run_context import measured_coverage
 from simharness.support.run_context.machine_inputs import RealFile, note_inputs
 
+FORBIDDEN_TARGETS: Final = ("/proc/", "/sys/", "/dev/")
 _MAX_NAME_BYTES: Final = 255
 _MAX_PATH_BYTES: Final = 1_024
 _ENVIRONMENT: Final = {

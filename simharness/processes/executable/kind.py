@@ -20,7 +20,7 @@ from weakref import WeakKeyDictionary, WeakValueDictionary
 import msgspec
 
 from simharness.processes.disk.disk_calls import PROJECT_CHANGES, BeforeChange
-from simharness.processes.executable import command, python_command, set_up
+from simharness.processes.executable import command, python_command, set_up, volume_settings
 from simharness.processes.executable.recorded_run import RecordedRun, ReplayedRun, RunConnection
 from simharness.processes.executable.run_cache import ReplyDiffersError, begin_run
 from simharness.processes.executable.tracer_process import events_of_interrupted_turn, tracer
@@ -55,7 +55,6 @@ from simharness.support.run_context.debugging import current_debugging
 from simharness.support.run_context.process_snapshots import NO_SNAPSHOTS, current_use
 from simharness.support.run_context.recording import current_recording
 
-_FORBIDDEN_TARGETS: Final = ("/proc/", "/sys/", "/dev/")
 _PORTS: Final = range(1, 65_536)
 _SHELLS: Final = ("sh", "bash", "dash", "env")
 
@@ -71,6 +70,8 @@ class ExecutableConfig(ProcessConfig):
     """The TCP port of the command server. It is required with `commands`."""
     files: dict[str, str] = msgspec.field(default_factory=dict)
     """The initial contents of the disk: each path of the peer, with a real file or directory, or "" for an empty directory."""
+    volumes: list[str] | None = None
+    """Directories that are shared by all peers that list them. They start empty, and survive restarts."""
     setup: list[list[str]] = msgspec.field(default_factory=list)
     """Commands that prepare the disk, such as `initdb`. They run once, and their result is cached."""
     base_steps: int | None = None
@@ -91,7 +92,8 @@ class _Peer:
         self.run = run
         self.disk = [peer.id for peer in context.peers].index(context.host_id)
         """The number that identifies this peer's disk and machine in requests."""
-        self.image = command.image_of(command.files_of(context.config, PROJECT_CHANGES))
+        config = volume_settings.with_mount_points(context.config)
+        self.image = command.image_of(command.files_of(config, PROJECT_CHANGES))
         if context.config["setup"]:
             self.image = set_up.image_after(
                 context.host_id,
@@ -128,10 +130,14 @@ def _build_boot_request(context: HostContext, words: Sequence[str], image: Image
     arguments = _resolve_command(context, words)
     program = arguments[0]
     python = python_command.parse(arguments)
+    volumes = volume_settings.volumes_of(config)
+    all_configs = [peer.kind_config for peer in context.peers if peer.kind == EXECUTABLE_KIND]
     return Boot(
         disk=0,
         image=image,
-        mounts=command.mounts_of(config),
+        mounts=command.mounts_of(volume_settings.with_mount_points(config)),
+        volumes=volumes,
+        volume_image=volume_settings.image_of_volumes(all_configs) if volumes else None,
         template=command.template_for(program, config, python),
         python=python,
         directory=command.directory_of(config),
@@ -381,7 +387,7 @@ def _config_errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
             yield f"env.{name}", "is not a valid environment variable"
     for target, source in config["files"].items():
         path = command.guest_path(target)
-        if "\0" in target or not path.strip("/") or f"{path}/".startswith(_FORBIDDEN_TARGETS):
+        if "\0" in target or not path.strip("/") or f"{path}/".startswith(command.FORBIDDEN_TARGETS):
             yield f"files.{target}", "the key must be a path of the peer, outside of /proc, /sys and /dev"
         elif source and not os.path.exists(source):  # noqa: PTH110  # it never raises, even for an invalid path
             yield (
@@ -392,6 +398,7 @@ def _config_errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
             yield f"files.{target}", rule
     if config.get("directory") is not None and (rule := command.objection_to_directory(config["directory"])):
         yield "directory", rule
+    yield from volume_settings.check_volumes(config)
     yield from check_real_paths(config)
     yield from check_outage_errors(config)
     yield from check_log_events(config)

@@ -119,7 +119,7 @@ def _key_parts(boot: Boot, secret_names: Sequence[str]) -> object:
     env = [(name, value) for name, value in boot.env.items() if name not in secret_names]
     template = boot.template
     paths = (boot.mounts, boot.directory, template.working_directory, template.visible, template.writable)
-    return boot.command, boot.peer, env, boot.tolerate, boot.thread_order, paths
+    return boot.command, boot.peer, env, boot.tolerate, boot.thread_order, paths, boot.volumes
 
 
 def _without_peer(boot: Boot) -> Boot:
@@ -167,9 +167,10 @@ def _run_command(name: str, boot: Boot, result: Path, progress: LongStep) -> tup
     process = tracer()
     owner = _DiskOwner()
     disk = process.new_disk(owner)
+    boot = replace(boot, disk=disk, volume_disk=process.new_disk(owner), is_setup=True)
     activity = RecentActivity(name)
     try:
-        outcome = _run_to_end(process, replace(boot, disk=disk), progress, activity)
+        outcome = _run_to_end(process, boot, progress, activity)
     except KeyboardInterrupt as interrupt:
         activity.add(events_of_interrupted_turn(interrupt))
         interrupt.add_note("\n".join(activity.describe()))

@@ -96,11 +96,17 @@ def _copy_database(path: str) -> _DatabaseCopy:
 
 def _candidate_files(disk: PeerDisk, writable: Sequence[str]) -> Iterator[tuple[str, str]]:
     """Yield the name and the real path of each file that is not empty."""
-    for root in (str(disk.files), str(disk.volatile), *writable):
+    guest_paths = {
+        str(disk.files): "",
+        str(disk.volatile): "",
+        **disk.volume_paths,
+        **{path: path for path in writable},
+    }
+    for root, guest_path in guest_paths.items():
         entries = walk(root) if Path(root).is_dir() else [(root, os.lstat(root))]
         for path, status in entries:
             if stat.S_ISREG(status.st_mode) and status.st_size:
-                name = path if root in writable else path.removeprefix(root).removeprefix(f"{HOME}/")
+                name = (guest_path + path.removeprefix(root)).removeprefix(f"{HOME}/")
                 yield printable(name), path
 
 

@@ -270,7 +270,7 @@ def service(
         ready_seconds: The test fails if the service is not ready within this many virtual seconds.
         executable: Run the system as Linux executables. Pass True if Python code starts processes or opens sockets from C.
         install: How to install the command. If given, a missing command skips the test instead of failing it.
-        settings: Program and executable settings, such as `files`, `tolerate`, `outage_errors` and `power_loss`.
+        settings: Program and executable settings, such as `files`, `volumes`, `tolerate`, `outage_errors` and `power_loss`.
 
     Raises:
         InputError: If an argument has an invalid type or value.
@@ -327,11 +327,11 @@ def service(
 
 
 _SETTINGS: Final = (
-    *("files", "tolerate", "outage_errors", "power_loss", "stop_signal", "base_steps"),
+    *("files", "volumes", "tolerate", "outage_errors", "power_loss", "stop_signal", "base_steps"),
     *("preload", "writable", "thread_order", "turn_seconds", "max_busy_calls", "decoder"),
 )
 """The extra options of `service`, which are passed on to the peer's host."""
-_COMPOSE_NAMES: Final = {"depends_on": "after", "environment": "env", "healthcheck": "ready", "volumes": "files"}
+_COMPOSE_NAMES: Final = {"depends_on": "after", "environment": "env", "healthcheck": "ready"}
 """Our names for Docker Compose's options, to suggest in error messages."""
 
 
@@ -382,8 +382,8 @@ def system(
             startup races, such as two replicas that both run a migration.
         timeout_seconds: The test fails if its function does not return within this many virtual seconds, including startup.
         test: Settings for the test peer, named as in `service`: `env`, `env_file`,
-            `files`, `writable`, `tolerate`, `preload`, `thread_order`, `turn_seconds`, `max_busy_calls`, `decoder`, `executable`,
-            `outage_errors` and `faults`.
+            `files`, `volumes`, `writable`, `tolerate`, `preload`, `thread_order`, `turn_seconds`, `max_busy_calls`, `decoder`,
+            `executable`, `outage_errors` and `faults`.
         services: The results of `service`, or of a preset such as `postgres`. A library test has none.
 
     Raises:

@@ -34,8 +34,9 @@ class ColdRun:
         def record(connection: TracerConnection, message: TracerMessage) -> Reply:
             reply = exchange(connection, message)
             if isinstance(message, Boot):
-                self.disks[message.disk] = self.disks.get(message.disk) or tracer().new_disk(self)
-                message = replace(message, unused_disks=())
+                for disk in (message.disk, message.volume_disk):
+                    self.disks[disk] = self.disks.get(disk) or tracer().new_disk(self)
+                message = replace(message, unused_disks=(), volume_disk=self.disks[message.volume_disk])
             if isinstance(message, Boot | Turn | Stop):
                 message = replace(message, disk=self.disks[message.disk])
             self.exchanges.append((message, reply))

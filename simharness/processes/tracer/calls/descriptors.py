@@ -67,6 +67,7 @@ from simharness.processes.tracer.calls.action import DONE, RESTART, RUN, RUN_FRE
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.threads import Blocking, Thread, Wait, Waiting, Woken
 from simharness.processes.tracer.virtual_files import guest_socket, link_of
+from simharness.processes.tracer.volumes import LOCK_POLL_NS
 
 Buffers = Sequence[tuple[int, int]]
 """The address and the length of each part of the guest's memory that a call reads or writes."""
@@ -405,7 +406,7 @@ def _fcntl(thread: Thread, descriptor: Int, command: Int, argument: int) -> Hand
     if command in {F_SETLK, F_SETLKW, F_OFD_SETLK, F_OFD_SETLKW}:
         thread.machine.files.note_lock(thread, descriptor, Flock.read(thread, argument).start)
     if command in {F_SETLKW, F_OFD_SETLKW}:
-        return thread.retry()
+        return _take_lock(thread, descriptor)
     if command in {F_GETLK, F_OFD_GETLK}:
         if thread.run() == 0:
             lock = Flock.read(thread, argument)
@@ -428,7 +429,22 @@ def _flock(thread: Thread, descriptor: Int, operation: Int) -> HandlerResult:
     # An exclusive lock counts as a write, since it could block processes outside the simulation.
     if operation & LOCK_EX:
         thread.machine.files.check_change(thread, "", f"/proc/{thread.tid}/fd/{descriptor}", Change.CONTENT)
-    return thread.retry()
+    return _take_lock(thread, descriptor)
+
+
+def _take_lock(thread: Thread, descriptor: int) -> Blocking:
+    """Run a call that may wait for a file lock."""
+    if not thread.machine.files.volume_of(link_of(thread, descriptor)):
+        return (yield from thread.retry())
+    result = thread.attempt()
+    if result is not None:
+        return result
+    scheduler = thread.machine.scheduler
+    calls = scheduler.calls
+    if not thread.has_signal():
+        yield Wait(scheduler.now_ns + LOCK_POLL_NS, lambda: scheduler.calls != calls)
+    thread.restart = Wait()
+    return RESTART
 
 
 @handles("ioctl")

@@ -38,6 +38,7 @@ def _chdir(thread: Thread, path_at: int) -> HandlerResult:
 @handles("inotify_add_watch")
 def _inotify_add_watch(thread: Thread, _descriptor: Int, path_at: int, mask: Int) -> HandlerResult:
     watched = locate_argument(thread, AT_FDCWD, path_at, mask & IN_DONT_FOLLOW)
+    thread.machine.files.refuse_on_volume(watched.real, "inotify")
     # Changes to an overlay file go to its private copy, so that is the file to watch.
     watched = thread.machine.files.copy_on_write(thread, watched, Change.LINK)
     return thread.run(*rewritten_arguments(thread, 1, watched))
@@ -91,7 +92,7 @@ def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) ->
                 break
             status = os.lstat(entries.get(name, name), dir_fd=copy)
             # Real inode numbers differ between machines. The C library would skip an entry with the number 0.
-            number = machine.disk.record(status).number if is_private else 1
+            number = machine.files.disk_of(link).record(status).number if is_private else 1
             offset = cookies.setdefault(name, len(cookies))
             entry = Dirent64(ino=number, off=offset, reclen=length, type=entry_type(status.st_mode), name=encoded)
             data += bytes(entry)[:length].ljust(length, b"\0")

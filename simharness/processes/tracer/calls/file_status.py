@@ -35,6 +35,7 @@ from simharness.processes.tracer.calls.path_arguments import (
     rewritten_arguments,
 )
 from simharness.processes.tracer.file_system import Location
+from simharness.processes.tracer.shared.peer_disk import PeerDisk
 from simharness.processes.tracer.threads import Thread
 from simharness.processes.tracer.virtual_files import link_of
 
@@ -70,7 +71,7 @@ def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: 
     if not location.is_private and (location.project_path or not location.is_rewritten):
         return _stat_host_file(thread, location, address, follows=not no_follow)
     status = real_status(thread, location.real, follows=not no_follow)
-    simulated = _simulated_status(thread, status)
+    simulated = _simulated_status(thread, status, thread.machine.files.disk_of(location.real, follows=not no_follow))
     if stat.S_ISLNK(status.st_mode):  # its size is the length of its target
         simulated.size = len(os.fsencode(_guest_link_target(thread, location.real)))
     simulated.write(thread, address)
@@ -138,13 +139,14 @@ def _fstat(thread: Thread, descriptor: Int, address: int) -> HandlerResult:
     link = link_of(thread, descriptor)
     if link.startswith("/") and not link.startswith(("/dev/", "/proc/")) and not thread.machine.files.is_private(link):
         return RUN_FREE
-    _simulated_status(thread, os.stat(f"fd/{descriptor}", dir_fd=thread.process.directory)).write(thread, address)
+    status = os.stat(f"fd/{descriptor}", dir_fd=thread.process.directory)
+    _simulated_status(thread, status, thread.machine.files.disk_of(link)).write(thread, address)
     return 0
 
 
-def _simulated_status(thread: Thread, status: os.stat_result) -> Stat:
+def _simulated_status(thread: Thread, status: os.stat_result, disk: PeerDisk) -> Stat:
     """Return a status without the values that depend on the real file system."""
-    record = thread.machine.disk.record(status)
+    record = disk.record(status)
     is_directory = stat.S_ISDIR(status.st_mode)
     if is_directory:
         size = _BLOCK_BYTES
@@ -154,7 +156,7 @@ def _simulated_status(thread: Thread, status: os.stat_result) -> Stat:
         links = status.st_nlink
     seconds, rest_ns = divmod(record.modified_ns, _NS_PER_SECOND)
     return Stat(
-        dev=1,
+        dev=1 if disk is thread.machine.disk else 2,  # the volume disk has its own inode numbers
         ino=record.number,
         nlink=links,
         mode=status.st_mode,
@@ -212,7 +214,8 @@ def _guest_link_target(thread: Thread, real: str) -> str:
     text = "pipe:[0]" if text in machine.streams else machine.files.guest_path(text)
     # Matches "pipe:[INODE]", "socket:[INODE]", and "DIRECTORY/#INODE (deleted)" for O_TMPFILE.
     if match := re.fullmatch(r"(pipe:\[|socket:\[|.*/#)\d+(\]| \(deleted\))", text):
-        return f"{match[1]}{machine.disk.record(os.stat(real)).number}{match[2]}"  # noqa: PTH116  # as above
+        record = machine.files.disk_of(real, follows=True).record(os.stat(real))  # noqa: PTH116  # as above
+        return f"{match[1]}{record.number}{match[2]}"
     return text
 
 

@@ -88,7 +88,7 @@ def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Handler
     if result >= 0 and files.opening_fifos:
         _wake_fifo_openers(thread, os.stat(f"fd/{result}", dir_fd=thread.process.directory), flags & os.O_ACCMODE)
     if result >= 0 and is_new:
-        thread.machine.disk.note_created(f"/proc/{thread.tid}/fd/{result}", thread.machine.wall_ns())
+        files.disk_of(target).note_created(f"/proc/{thread.tid}/fd/{result}", thread.machine.wall_ns())
         files.note_changed(posixpath.dirname(target))
     elif result >= 0 and flags & os.O_TRUNC:
         files.note_changed(target)
@@ -187,13 +187,20 @@ def _change_paths(thread: Thread) -> HandlerResult:
     name = thread.call_name
     arguments = thread.arguments
     targets = _prepare_changed_paths(thread, arguments)
+    disk = machine.files.disk_of(targets[0])
     if name.startswith("mknod"):
         mode_index = 2 if name == "mknodat" else 1
         kind = stat.S_IFMT(as_uint(arguments[mode_index]))
         if kind in {stat.S_IFCHR, stat.S_IFBLK}:
             raise failure(errno.EPERM)
-        machine.disk.has_fifos |= kind == stat.S_IFIFO
-    machine.disk.has_links |= name.startswith("symlink")
+        if kind in {stat.S_IFIFO, stat.S_IFSOCK}:
+            machine.files.refuse_on_volume(targets[0], "a named pipe or socket")
+        disk.has_fifos |= kind == stat.S_IFIFO
+    disk.has_links |= name.startswith("symlink")
+    if machine.volumes and name.startswith(("unlink", "rmdir", "rename")):
+        machine.volumes.check_not_mount_point([machine.files.guest_path(target) for target in targets])
+    if name.startswith("mkdir") and machine.files.volume_of(targets[0]) and os.path.lexists(targets[0]):
+        raise failure(errno.EEXIST)  # this changes nothing, so even `setup` may try it
     machine.files.check_one_file_system(targets)
     # These files belong to the host, and the kernel would allow the change if we run as root.
     if "chmod" in name and targets[0] in {*DEVICES, *machine.streams}:
@@ -201,15 +208,14 @@ def _change_paths(thread: Thread) -> HandlerResult:
     machine.files.before_path_call(thread, targets)
     if thread.run(*arguments) == 0 and "chmod" not in name:
         if name.startswith(("mk", "symlink")):
-            machine.disk.note_created(targets[0], machine.wall_ns())
+            disk.note_created(targets[0], machine.wall_ns())
         for target in targets:
             machine.files.note_changed(target if name == "truncate" else posixpath.dirname(target))
     return DONE
 
 
-def _status_of_changed(thread: Thread) -> os.stat_result:
-    """Return the status of the file that the current call changes."""
-    target = _prepare_changed_paths(thread, thread.arguments)[0]
+def _status_of_changed(thread: Thread, target: str) -> os.stat_result:
+    """Return the status of the file that the current call changes, whose real path is `target`."""
     if thread.call_name == "fchown" or (thread.call_name == "utimensat" and not thread.arguments[1]):
         # These calls take a descriptor, whose file may have no path any more.
         return os.stat(f"fd/{as_int(thread.arguments[0])}", dir_fd=thread.process.directory)
@@ -220,7 +226,8 @@ def _status_of_changed(thread: Thread) -> os.stat_result:
 def _chown(thread: Thread) -> HandlerResult:
     arguments = thread.arguments
     owner_index = 2 if thread.call_name == "fchownat" else 1
-    _status_of_changed(thread)  # raises if the file is missing or may not be changed
+    target = _prepare_changed_paths(thread, thread.arguments)[0]
+    _status_of_changed(thread, target)  # raises if the file is missing or may not be changed
     return keep_user(as_int(arguments[owner_index]), as_int(arguments[owner_index + 1]))
 
 
@@ -229,7 +236,8 @@ def _set_times(thread: Thread) -> HandlerResult:
     """Set only the simulated time. The real time is used to detect changes from the disk image."""
     name = thread.call_name
     arguments = thread.arguments
-    record = thread.machine.disk.record(_status_of_changed(thread))
+    target = _prepare_changed_paths(thread, thread.arguments)[0]
+    record = thread.machine.files.disk_of(target).record(_status_of_changed(thread, target))
     address = arguments[1 if name in {"utime", "utimes"} else 2]
     if not address:
         seconds = 0
@@ -277,7 +285,13 @@ def _mmap(
     thread.process.shared_maps = None
     if flags & MAP_ANONYMOUS:
         return RUN
-    return thread.machine.files.before_descriptor_call(thread, link_of(thread, descriptor))
+    files = thread.machine.files
+    link = link_of(thread, descriptor)
+    # Look at the descriptor rather than the rights, which `mprotect` could extend. Its link in
+    # `/proc` has the write permission if it is open for writing.
+    if files.volume_of(link) and os.lstat(f"fd/{descriptor}", dir_fd=thread.process.directory).st_mode & stat.S_IWUSR:
+        files.refuse_on_volume(link, "a shared memory map of a writable file")
+    return files.before_descriptor_call(thread, link)
 
 
 @handles("mprotect")

@@ -75,10 +75,10 @@ class PeerDisk:
         # `FileSystem.guest_path` relies on these two paths having the same length.
         self.files = root / "d"
         self.volatile = root / "v"
-        self._scratch = root / "s"
-        for directory in (root, self.files, self._scratch):
+        self.scratch = root / "s"
+        for directory in (root, self.files, self.scratch):
             directory.mkdir()
-        self.calls = ProgramDisk(self.files, self._scratch, HOME)
+        self.calls = ProgramDisk(self.files, self.scratch, HOME)
         """Logs the changes that are not synced yet, so that `lose_power` can undo them."""
         self.has_fifos = False
         self.has_links = False
@@ -88,6 +88,8 @@ class PeerDisk:
         self.sqlite_copies: list[dict[str, dict[str, bytes]]] = []
         """What `sqlite_files.read` has copied in this run."""
         self.sqlite_use = SqliteUse()
+        self.volume_paths: dict[str, str] = {}
+        """The guest path of each of the peer's volumes, by real path. `sqlite_files.read` needs it while the peer is down too."""
         self._records: dict[FileKey, FileRecord] = {}
         self._last_inode_number = 1
         self._sources: dict[str, str] = {}

@@ -180,6 +180,12 @@ class Boot(_Message, frozen=True):
     records_inputs: bool = False
     """Whether `AskPaths` gets `Reply.inputs`."""
     sidecar: Sidecar | None = None
+    is_setup: bool = False
+    volumes: tuple[str, ...] = ()
+    """The paths of the guest that it shares with other peers. See `volumes.py`."""
+    volume_disk: int = 0
+    volume_image: Image | None = None
+    """The number and the image of the disk that stores all volumes of the run. Only a peer with `volumes` has them."""
 
 
 class Turn(_Message, frozen=True):

@@ -32,7 +32,7 @@ class SavedResources:
 
     Args:
         machines: The machines. All their threads are stopped.
-        disks: Further disks, such as those of machines that are down.
+        disks: Further disks, such as the volume disk and those of machines that are down.
         directory: Where to create the temporary file for the saved contents.
 
     Raises:
@@ -49,7 +49,9 @@ class SavedResources:
         try:
             for machine in machines:
                 check_before_reading(machine)
-            all_disks = [machine.disk for machine in machines] + list(disks)
+            # Disks without a machine come first, because restoring a machine reopens its files on the volume disk.
+            machine_disks = [machine.disk for machine in machines]
+            all_disks = [disk for disk in disks if disk not in machine_disks] + machine_disks
             self._disks = {disk: SavedDisk(disk) for disk in all_disks}
             for machine in machines:
                 files = SavedFiles(machine, self._disks[machine.disk], tracer_links, self._originals)
