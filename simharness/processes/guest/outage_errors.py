@@ -8,8 +8,8 @@ An injected fault can excuse only an outage error, so a wrong "yes" here hides a
   `KeyError` of a cache lookup. It is ignored if the code was recovering from it.
 
 An error is an outage error if `outage_table.py` lists it or one of its sources as such, and none of
-them is a bad request or a mistake. We never guess from the name or message of an unlisted class:
-`httpx.TransportError`, for example, also covers a malformed URL.
+them is a bad request or a mistake. We never guess from the name of an unlisted class:
+`httpx.TransportError`, for example, also covers a malformed URL. A message counts only if the table has it.
 
 Some examples, with a `query()` that raises `ConnectionError`:
 
@@ -33,6 +33,7 @@ from simharness.processes.guest.outage_table import (
     OUTAGE_TABLE,
     SOURCE_ATTRIBUTES,
     Meaning,
+    classify_unlisted,
     declared_by_user,
     is_transient_status,
 )
@@ -149,7 +150,7 @@ def _classify_error(error: BaseException, groups: Sequence[BaseException]) -> Me
         members = [_classify_chain(member, [*groups, error]) for member in error.exceptions]
         least_excusable_first = (Meaning.BAD_REQUEST, Meaning.UNKNOWN, *_SYMPTOMS)
         return min(members, key=least_excusable_first.index)
-    rule = _find_row(error, dict.fromkeys(_declared_classes, declared_by_user), OUTAGE_TABLE) or Meaning.UNKNOWN
+    rule = _find_row(error, dict.fromkeys(_declared_classes, declared_by_user), OUTAGE_TABLE) or classify_unlisted
     try:
         return rule if isinstance(rule, Meaning) else rule(error)
     except Exception:  # noqa: BLE001  # the attributes of an error may be missing, or properties that fail

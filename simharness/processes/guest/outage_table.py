@@ -8,9 +8,12 @@ redis-py, a wrong password is a `ConnectionError`. If one class stands for both 
 Rows have names instead of classes, because importing a client would change the program under test.
 
 `tests/processes/outages/` checks that each class exists, and kills real servers under their clients.
+`tests/starts/test_torch_errors.py` does the same for PyTorch.
 """
 
 import errno
+import re
+import signal
 import traceback
 from collections.abc import Callable, Mapping
 from enum import Enum, auto
@@ -72,6 +75,13 @@ _MONGODB_CODES: Final = (
 )
 _AMQP_CODES: Final = (320, 506, 541)
 """Shutdown, resources, and an internal error of the broker."""
+_GLOO_OUTAGE: Final = re.compile(
+    r"gloo/transport/tcp/\w+\.\w+:\d+\] (Read error|writev|Connection closed by peer|Socket (unexpectedly )?closed"
+    r"|Read timeout|Timed out waiting|Application timeout|Connect timeout|timed out connecting)"
+)
+"""The messages of PyTorch's gloo backend for a lost connection or a timeout. They begin with a line of its source."""
+reported_end_checks: Final[list[Callable[[int], bool]]] = []
+"""Functions that tell whether the process with an id has reported the error that ended it. Only executables add one."""
 
 
 def http_status(value: object) -> int:
@@ -176,6 +186,25 @@ def _classify_asyncpg_interface(error: BaseException) -> Meaning:
 def _classify_bulk_write(error: Any) -> Meaning:  # pymongo is not imported
     failures = [*error.details.get("writeErrors", ()), *error.details.get("writeConcernErrors", ())]
     return _outage_if(failures and all(failure["code"] in _MONGODB_CODES for failure in failures))
+
+
+def _classify_failed_workers(error: Any) -> Meaning:
+    """Classify torchrun's `ChildFailedError`, which has only the exit codes of the workers.
+
+    A worker that died of an unhandled error has reported it, and that error is judged separately. Any
+    other exit status may be the only sign of a bug. After a failure, torchrun stops the rest with SIGTERM.
+    """
+    workers = [worker for worker in error.failures.values() if worker.exitcode != -signal.SIGTERM]
+    unreported = [worker for worker in workers if not any(check(worker.pid) for check in reported_end_checks)]
+    if not workers or any(worker.exitcode != -signal.SIGKILL for worker in unreported):
+        return Meaning.UNKNOWN
+    return Meaning.LOST_CHILD if unreported else Meaning.OUTAGE
+
+
+def classify_unlisted(error: BaseException) -> Meaning:
+    """Classify an error whose class has no row. gloo raises a plain `RuntimeError`, so only its message can tell."""
+    is_lost = isinstance(error, RuntimeError) and _GLOO_OUTAGE.search(str(error))
+    return Meaning.OUTAGE if is_lost else Meaning.UNKNOWN
 
 
 def _rows(module: str, classes: str, rule: Rule = Meaning.OUTAGE) -> dict[str, Rule]:
@@ -300,6 +329,13 @@ OUTAGE_TABLE: Final[Mapping[str, Rule]] = {
     **_rows("nats.errors", "NoServersError NoRespondersError StaleConnectionError OutboundBufferLimitError"),
     **_rows("nats.errors", "ConnectionClosedError ConnectionReconnectingError"),
     **_rows("nats.js.errors", "NoStreamResponseError ServiceUnavailableError"),
+    # PyTorch and torchrun. See also `classify_unlisted`.
+    **_rows("torch.distributed", "DistNetworkError DistStoreError"),
+    "torch.distributed.QueueEmptyError": Meaning.UNKNOWN,
+    **_rows("torch.distributed.elastic.rendezvous", "RendezvousTimeoutError RendezvousClosedError"),
+    "torch.distributed.elastic.rendezvous.RendezvousConnectionError": Meaning.WRAPPER,
+    "torch.distributed.elastic.multiprocessing.errors.ChildFailedError": _classify_failed_workers,
+    "torch.distributed.elastic.multiprocessing.api.SignalException": Meaning.OUTAGE,  # torchrun's exit after SIGTERM
     # Libraries on top of clients. A class that is always raised from the client's error needs no row.
     **_rows("sqlalchemy.exc", "TimeoutError DisconnectionError"),
     **_rows("django.db", "OperationalError InterfaceError", Meaning.WRAPPER),

@@ -64,6 +64,8 @@ class CommandOutcome:
         """The `wait` status that counts as the result of the command."""
         self._is_end_explained = False
         """Whether the first process has reported the error with which it ends."""
+        self._explained_ids: set[int] = set()
+        """The ids of all processes that have reported such an error."""
         self._exits_after_bug = False
         """Whether the first process exits for an error that no outage causes."""
         self._exiting_in_handler: list[Process] = []
@@ -85,6 +87,11 @@ class CommandOutcome:
     def explain_end(self, thread: Thread) -> None:
         """Request: the process has reported its fatal error, so exit status 1 is not a second failure."""
         self._is_end_explained |= thread.process is self.main
+        self._explained_ids.add(thread.process.id)
+
+    def has_explained_end(self, _thread: Thread, pid: int) -> bool:
+        """Request: return whether a process has called `explain_end`."""
+        return pid in self._explained_ids
 
     def exit_after_bug(self, thread: Thread) -> None:
         """Request: the process is exiting because of an error that an outage cannot explain."""

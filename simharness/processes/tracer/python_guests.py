@@ -103,6 +103,7 @@ class PythonGuests:
             outcome.detach_sidecar,
             outcome.is_top_level,
             outcome.explain_end,
+            outcome.has_explained_end,
             outcome.exit_after_bug,
             outcome.exit_in_handler,
         ]

@@ -30,7 +30,10 @@ def _clients() -> None:
 
 def test_each_class_exists(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python")  # the generated code of etcd3 is old
-    classes = {name: pkgutil.resolve_name(name) for name in (*OUTAGE_TABLE, *SOURCE_ATTRIBUTES)}
+    names = [
+        name for name in (*OUTAGE_TABLE, *SOURCE_ATTRIBUTES) if not name.startswith("torch.")
+    ]  # see `tests/starts`
+    classes = {name: pkgutil.resolve_name(name) for name in names}
     assert [name for name, kind in classes.items() if name not in qualified_names(kind)] == []
     assert all(issubclass(kind, BaseException) for kind in classes.values())
 

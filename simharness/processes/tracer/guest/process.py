@@ -33,6 +33,7 @@ from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.hooks import before
 from simharness.processes.guest.inspection import Inspection, Reason, inspect_process
 from simharness.processes.guest.outage_errors import declare_outage_errors
+from simharness.processes.guest.outage_table import reported_end_checks
 from simharness.processes.guest.thread_tracing import trace_threads
 from simharness.processes.shared import frames
 from simharness.processes.shared.debugger_protocol import DebuggerAnswer, DebuggerRequest
@@ -122,6 +123,7 @@ class PythonProcess:
         frames.set_project(start["project_packages"])
         self._failures.tolerate = start["tolerate"]
         declare_outage_errors(start["outage_errors"])
+        reported_end_checks[:] = [lambda pid: request("has_explained_end", pid)]
         if start["records_origins"]:
             guest_origins.install()
             self._statements.records_origins = True
