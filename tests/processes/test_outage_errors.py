@@ -20,7 +20,7 @@ from simharness.processes.guest.outage_errors import (
     symptom_of,
     unknown_class,
 )
-from simharness.services.orchestrator.outages import Outages
+from simharness.search.service_rules.outages import Outages
 from simharness.simulator.process_formats.program_events import Symptom
 from simharness.simulator.scenario.mutations import ClockOffset, DiskFull, GiveCommand, PeerPause
 from tests.services.apps import cases

@@ -11,7 +11,7 @@ from simharness.report.story.causes import name_faults
 from simharness.report.story.fault_spans import faults_of
 from simharness.search.coverage.goals import EFFECT
 from simharness.search.judge_run import judge_first_run, run_example
-from simharness.services.orchestrator.outages import Outages
+from simharness.search.service_rules.outages import Outages
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.process_formats.program_events import Symptom
 from simharness.simulator.process_formats.service_test import FAULTS_BEGAN

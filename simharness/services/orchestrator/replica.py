@@ -20,7 +20,7 @@ from typing import Any
 from simharness.search.service_rules.long_faults import (
     MAX_SHORT_NS,
 )
-from simharness.services.orchestrator.outages import as_lost_worker
+from simharness.search.service_rules.outages import as_lost_worker
 from simharness.services.shared.world_requests import (
     ReplicaState,
 )
