@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from simharness.cli.formatting import LABEL_WIDTH, coloured, count, exact_seconds
 from simharness.report.story.short_text import without_library_frames
+from simharness.search.failure_order import citing_unexplained, mark_explained
 from simharness.search.program_report import IGNORED_KINDS, ignored_errors, ignored_lines, program_report
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.checks.claims import RULES_HOLD, default_claim, explanation_of, steps_of, suggests_hang
@@ -27,7 +28,8 @@ from simharness.simulator.process_formats.consistency import STATE_COMPARED
 from simharness.simulator.process_formats.program_events import PROGRAM_FAILED
 from simharness.simulator.process_formats.service_test import TEST_BEGAN, WORKLOAD_FAILED
 from simharness.simulator.scenario.assertions import Verdict
-from simharness.simulator.scenario.checks import Event
+from simharness.simulator.scenario.checks import Event, Trace
+from simharness.simulator.scenario_files.resolved import read_resolved
 from simharness.support import canonical_json
 from simharness.support.errors import InputError
 from simharness.support.safe_repr import printable
@@ -62,6 +64,8 @@ class VerdictDetails(NamedTuple):
     """A hint for each event kind that may be misspelled, since an upper bound on it would always pass."""
     proofs: Mapping[str, Proof] = {}
     """The proof of each failed history, keyed by the name of its verdict."""
+    shown_verdicts: Mapping[str, Verdict] = {}
+    """Each verdict with the evidence to print, keyed by its name. See `failure_order.py`."""
 
 
 # Printing
@@ -80,7 +84,7 @@ def print_verdicts(verdicts: Sequence[Verdict], details: VerdictDetails) -> None
     failed = [verdict for verdict in shown if verdict.outcome == "Fail"]
     report_after = failed[-1] if failed else shown[-1]
     for verdict in shown:
-        _print_verdict(verdict, details)
+        _print_verdict(details.shown_verdicts.get(verdict.name, verdict), details)
         if verdict is report_after:
             for line in details.program_report:
                 print(f"{_INDENT}{printable(line)}")
@@ -149,11 +153,16 @@ def _truncate(text: str) -> str:
 
 def read_details(verdicts: Sequence[Verdict], bundle: Bundle) -> VerdictDetails:
     """Look up what `print_verdicts` shows under the verdicts."""
+    events = _read_program_events(verdicts, bundle)
+    shown = [citing_unexplained(verdict, events) for verdict in verdicts]
+    is_hang = any(suggests_hang(verdict) for verdict in verdicts)
+    report = program_report([(event.host, event.event) for event in events], is_hang=is_hang)
     return VerdictDetails(
-        quotes=_read_quotes(verdicts, bundle),
-        program_report=_read_program_report(verdicts, bundle),
+        quotes=_read_quotes(shown, bundle),
+        program_report=list(without_library_frames(report)),
         typo_hints=_find_typo_hints(verdicts, bundle),
         proofs=_read_proofs(verdicts, bundle),
+        shown_verdicts={verdict.name: verdict for verdict in shown},
     )
 
 
@@ -173,13 +182,18 @@ def read_program_failures(bundle: Bundle) -> list[str]:
 def _read_proofs(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, Proof]:
     if all(verdict.outcome != "Fail" for verdict in verdicts):
         return {}
+    events = _read_events(bundle, _PROOF_EVENT)
+    return {verdict.name: proof for verdict in verdicts if (proof := proof_of(verdict, events))}
+
+
+def _read_events(bundle: Bundle, pattern: re.Pattern[bytes]) -> list[Event]:
     events = []
     for number, line in enumerate(bundle.lines()):
-        if _PROOF_EVENT.search(line):
+        if pattern.search(line):
             record = canonical_json.parse(line)
             event = record["event"]
             events.append(Event(number, record["virtual_time_ns"], record["host_id"], event["kind"], event))
-    return {verdict.name: proof for verdict in verdicts if (proof := proof_of(verdict, events))}
+    return events
 
 
 def _read_quotes(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, str]:
@@ -212,13 +226,13 @@ def _quote_event(record: dict[str, Any]) -> str:
     return _truncate(" ".join(words))
 
 
-def _read_program_report(verdicts: Sequence[Verdict], bundle: Bundle) -> list[str]:
+def _read_program_events(verdicts: Sequence[Verdict], bundle: Bundle) -> list[Event]:
     if all(verdict.outcome == "Pass" for verdict in verdicts):
         return []
-    records = [canonical_json.parse(line) for line in bundle.lines() if _PROGRAM_REPORT_EVENT.search(line)]
-    events = [(record["host_id"], record["event"]) for record in records]
-    is_hang = any(suggests_hang(verdict) for verdict in verdicts)
-    return list(without_library_frames(program_report(events, is_hang=is_hang)))
+    events = _read_events(bundle, _PROGRAM_REPORT_EVENT)
+    if not any(event.kind == PROGRAM_FAILED for event in events):
+        return events
+    return mark_explained(Trace(read_resolved(bundle.scenario_text), events))
 
 
 def _find_typo_hints(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, str]:

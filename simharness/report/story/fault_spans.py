@@ -54,7 +54,7 @@ class FaultSpan(NamedTuple):
 
 def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
     """Return the faults of a run. A fault that no mutation ends lasts until the end of the run."""
-    applied = [msgspec.convert(event.event["mutation"], Mutation) for event in trace.of_kind("Mutation")]
+    applied = trace.applied_mutations()
     faults = []
     for index, mutation in enumerate(applied):
         duration_ns = getattr(mutation, "duration_ns", None)

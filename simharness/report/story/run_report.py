@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 
 from simharness.report.story.injected_resets import mark_injected_resets
 from simharness.report.story.record_text import is_command, limit_length
+from simharness.search.failure_order import citing_unexplained, mark_explained
 from simharness.search.program_report import failure_title, program_report
 from simharness.simulator.checks.claims import claim_of, explanation_of, forbids_program_failures, steps_of
 from simharness.simulator.checks.histories.proof import Proof, proof_of
@@ -118,13 +119,15 @@ def record_run(
     for event in run.events:  # the engine records a command before the call that handles it
         if is_command(event) and event.host is not None and (event.host, event.at_ns) in last_calls:
             call_of.setdefault(event.number, last_calls[event.host, event.at_ns])
-    failures = [failed_check(verdict, run.events) for verdict in run.verdicts if verdict.outcome == "Fail"]
+    trace = Trace(run.scenario, run.events)
+    marked = mark_explained(trace)
+    fails = [citing_unexplained(verdict, marked) for verdict in run.verdicts if verdict.outcome == "Fail"]
+    failures = [failed_check(verdict, marked) for verdict in fails]
     end_ns = run.termination.at_ns
     if run.abort is not None:
         is_overload = run.abort.rule in _OVERLOAD_RULES
         failures.insert(0, FailedCheck("aborted", str(run.abort), end_ns, (), is_overload=is_overload))
     messages = read_messages(calls.messages, scenario)
-    trace = Trace(run.scenario, run.events)
     mark_injected_resets(messages, trace)
     return RunReport(trace, calls.calls, messages, call_of, failures, end_ns, replay), run.digest
 

@@ -63,12 +63,17 @@ class Trace(NamedTuple):
         """Return the events with this event kind."""
         return [event for event in self.events if event.kind == kind]
 
+    def applied_mutations(self) -> list[Mutation]:
+        """Return the faults, repairs and commands that the run has applied.
+
+        :meta private:
+        """
+        return [msgspec.convert(event.event["mutation"], Mutation) for event in self.of_kind("Mutation")]
+
     @property
     def faults_end_ns(self) -> int:
         """When the last fault is over: 0 without faults, and the end of the run if a fault, such as a partition, never ends."""
-        mutations: list[Mutation] = [
-            msgspec.convert(event.event["mutation"], Mutation) for event in self.of_kind("Mutation")
-        ]
+        mutations = self.applied_mutations()
         if leaves_fault_active(mutations, self.scenario):
             return self.scenario.duration_ns
         return max((mutation.over_ns() for mutation in mutations if not isinstance(mutation, GiveCommand)), default=0)
