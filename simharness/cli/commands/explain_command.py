@@ -53,7 +53,8 @@ def run(args: argparse.Namespace) -> int:
     replay_command = ["simharness", "run", args.file]
     if args.seed is not None:
         replay_command += ["--seed", str(args.seed)]
-    run_report, _ = record_run(scenario, kinds, shlex.join(replay_command))
+    # The history must end at the failure that `explain` has analysed.
+    run_report, _ = record_run(scenario, kinds, shlex.join(replay_command), cites_first_error=True)
     run_page = RunPage(run_report, kinds)
     write_file(out, run_page.html(explanation=explanation).encode())
 

@@ -101,9 +101,16 @@ class RunReport(NamedTuple):
 
 
 def record_run(
-    scenario: Scenario, kinds: KindRegistry, replay: str, limits: Limits = DEFAULT_LIMITS
+    scenario: Scenario,
+    kinds: KindRegistry,
+    replay: str,
+    limits: Limits = DEFAULT_LIMITS,
+    *,
+    cites_first_error: bool = False,
 ) -> tuple[RunReport, str]:
     """Run a scenario; return what happened, and the digest of its events.
+
+    With `cites_first_error`, a program's first error heads the report even if a fault explains it.
 
     Raises:
         InputError: If a kind is not known.
@@ -120,7 +127,7 @@ def record_run(
         if is_command(event) and event.host is not None and (event.host, event.at_ns) in last_calls:
             call_of.setdefault(event.number, last_calls[event.host, event.at_ns])
     trace = Trace(run.scenario, run.events)
-    marked = mark_explained(trace)
+    marked = list(run.events) if cites_first_error else mark_explained(trace)
     fails = [citing_unexplained(verdict, marked) for verdict in run.verdicts if verdict.outcome == "Fail"]
     failures = [failed_check(verdict, marked) for verdict in fails]
     end_ns = run.termination.at_ns
