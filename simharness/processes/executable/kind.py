@@ -46,6 +46,7 @@ from simharness.simulator.hosts.host import Host, HostContext
 from simharness.simulator.hosts.kind import PeerFacts, Validated
 from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND, PROGRAM_STARTED
 from simharness.simulator.process_formats.service_test import TEST_PEER
+from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.simulator.scenario_files.env_files import public_digest
 from simharness.support.errors import UnavailableError
 from simharness.support.file_digests import file_digest
@@ -102,6 +103,12 @@ class _Peer:
             )
 
 
+def _executables_of(context: HostContext) -> list[PeerDecl]:
+    """Return all peers of this host's kind, whatever name the scenario uses for that kind."""
+    kind = next(peer.kind for peer in context.peers if peer.id == context.host_id)
+    return [peer for peer in context.peers if peer.kind == kind]
+
+
 def _resolve_command(context: HostContext, words: Sequence[str]) -> tuple[str, ...]:
     """Return a command's argv, which begins with the absolute path of its program."""
     program = command.find_program(words[0], context.config)
@@ -131,7 +138,7 @@ def _build_boot_request(context: HostContext, words: Sequence[str], image: Image
     program = arguments[0]
     python = python_command.parse(arguments)
     volumes = volume_settings.volumes_of(config)
-    all_configs = [peer.kind_config for peer in context.peers if peer.kind == EXECUTABLE_KIND]
+    all_configs = [peer.kind_config for peer in _executables_of(context)]
     return Boot(
         disk=0,
         image=image,
@@ -312,8 +319,7 @@ class ExecutableKind(ProcessKind):
 
     def _connection_for(self, context: HostContext) -> RunConnection:
         """Return a new peer's connection. The engine builds hosts in order, so the first executable opens it."""
-        kind = next(peer.kind for peer in context.peers if peer.id == context.host_id)
-        first, *others = [peer.id for peer in context.peers if peer.kind == kind]
+        first, *others = [peer.id for peer in _executables_of(context)]
         if context.host_id != first:
             return self._pending_connections.pop(context.host_id)
         run = self._open_run(context)

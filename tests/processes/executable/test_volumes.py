@@ -32,7 +32,8 @@ def test_only_peers_that_list_a_volume_see_it_and_each_run_starts_empty() -> Non
         ),
         "c": shell("sleep 1; ls /other; test ! -e /shared", volumes=["/other"]),
     }
-    first, second = run(peers), run(peers)
+    first = run(peers)
+    second = run(peers)
     assert first.printed("b")[:5] == [*first.printed("a"), "42", "/shared"]
     assert "No such file" in first.printed("b")[5]
     assert (first.printed("c"), first.failures(), first.digest) == ([], [], second.digest)
