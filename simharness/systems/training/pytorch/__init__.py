@@ -1,7 +1,7 @@
 """Ready-made properties for an unchanged PyTorch training script.
 
 Describe the script in a `Job`. `properties` runs its ranks as plain processes and kills them, and
-`simulated` runs them under `torchrun` on simulated machines. Both watch the script through the
+`Cluster` runs them under `torchrun` on simulated machines. Both watch the script through the
 same probe, and judge its records with the same claims.
 
 Terms:
@@ -20,7 +20,8 @@ Example:
     >>> TestTraining = pytorch.properties(JOB)  # doctest: +SKIP
 """
 
+from simharness.systems.training.pytorch.cluster import Cluster
 from simharness.systems.training.pytorch.job import Job
 from simharness.systems.training.pytorch.suite import properties
 
-__all__ = ["Job", "properties"]
+__all__ = ["Cluster", "Job", "properties"]

@@ -127,14 +127,12 @@ class Job:
         """
         return {**_DEFAULT_ENV, **self.env}
 
-    def restart_arguments(self, checkpoints: Path) -> tuple[str, ...]:
-        """Return the further arguments of a restart, given the checkpoint directory as the crash has left it.
 
-        :meta private:
-        """
-        if not (checkpoints.is_dir() and any(checkpoints.iterdir())):
-            return ()
-        return words_of(self.resume(checkpoints) if callable(self.resume) else self.resume, "resume")
+def restart_arguments(resume: Arguments | Callable[[Path], Arguments], checkpoints: Path) -> tuple[str, ...]:
+    """Return the further arguments of a restart, given `Job.resume` and the directory as the crash has left it."""
+    if not (checkpoints.is_dir() and any(checkpoints.iterdir())):
+        return ()
+    return words_of(resume(checkpoints) if callable(resume) else resume, "resume")
 
 
 def words_of(arguments: object, name: str) -> tuple[str, ...]:

@@ -39,6 +39,19 @@ def require_steps(logs: Logs, output: str = "") -> None:
             raise UnusableJobError(rule, output)
 
 
+def require_same_run(second: Logs, first: Logs) -> None:
+    """Refuse a job whose two uninterrupted runs differ."""
+    try:
+        check_resumes([second], first)
+    except (ClaimFailedError, InconclusiveError) as error:
+        starts = [[step.weights_before for log in logs for step in log.steps[:1]] for logs in (first, second)]
+        difference = "it starts with other weights" if starts[0] != starts[1] else error
+        raise UnusableJobError(
+            f"the script is not deterministic. In a second run, {difference}. Seed `torch`, `numpy` and `random`, and sort "
+            "any set of strings that the script iterates over. If you deploy with a fixed PYTHONHASHSEED, add it to `env`"
+        ) from None
+
+
 class References:
     """Makes each run on first use."""
 
@@ -65,18 +78,7 @@ class References:
     def deterministic(self) -> Attempt:
         """Like `uninterrupted`, but refuse a job whose second run differs."""
         first = self.uninterrupted()
-        second = _finished(self._second)
-        advice = (
-            "Seed `torch`, `numpy` and `random`, and sort any set of strings that the script iterates over. "
-            "If you deploy with a fixed PYTHONHASHSEED, add it to `env`"
-        )
-        for rank, (log, other) in enumerate(zip(first.logs, second.logs, strict=True)):
-            if log.steps[0].weights_before != other.steps[0].weights_before:
-                raise UnusableJobError(f"the script is not deterministic: two runs start with different weights on rank {rank}. {advice}")
-        try:
-            check_resumes([second.logs], first.logs)
-        except (ClaimFailedError, InconclusiveError) as error:
-            raise UnusableJobError(f"the script is not deterministic. In a second run, {error}. {advice}") from None
+        require_same_run(_finished(self._second).logs, first.logs)
         return first
 
     def with_checkpoints(self) -> Attempt:

@@ -28,8 +28,8 @@ from simharness.systems.training.pytorch.runner.crashes import Crash, Position
 from simharness.systems.training.pytorch.runner.runs import Runner
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError, NotApplicableError
 
-_MAX_EXAMPLES: Final = 100
-"""For the single crashes of one property. A job with two ranks, six steps and three saves has fewer."""
+_MAX_EXAMPLES: Final = 40
+"""For the single crashes of one property. Each costs two starts of the job."""
 _SINGLES_PER_PAIR: Final = 5
 
 

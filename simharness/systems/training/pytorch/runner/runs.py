@@ -9,7 +9,7 @@ from pathlib import Path, PurePath
 from typing import Final
 
 from simharness.support.errors import UnavailableError
-from simharness.systems.training.pytorch.job import Job, leading_imports, words_of
+from simharness.systems.training.pytorch.job import Job, leading_imports, restart_arguments, words_of
 from simharness.systems.training.pytorch.runner.attempt import Attempt, run_attempt
 from simharness.systems.training.pytorch.runner.crashes import Crash
 from simharness.systems.training.pytorch.runner.requests import StartRank
@@ -38,7 +38,7 @@ class Runner:
             for crash in (*crashes, None):
                 arguments = self.arguments_for(ranks)
                 if attempts:
-                    arguments += self.job.restart_arguments(workspace.checkpoints)
+                    arguments += restart_arguments(self.job.resume, workspace.checkpoints)
                 attempt = self._attempt(workspace, ranks, arguments, crash=crash, number=len(attempts))
                 attempts.append(attempt)
                 if crash is None or attempt.error or not attempt.struck:

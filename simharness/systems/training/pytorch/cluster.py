@@ -1,0 +1,221 @@
+"""`Cluster`: a job under the real `torchrun` on simulated machines, as the system of a service test.
+
+The system has two services with the same layout. `reference` makes the uninterrupted run once, in the
+start that all examples share. `node` then runs the job in each example, under faults. The test function
+acts as the scheduler of both, as `cluster_protocol.py` describes.
+"""
+
+import shutil
+import sys
+import time
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from itertools import zip_longest
+from pathlib import Path, PurePath
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+import simharness as sim
+from simharness.support.errors import ArgumentError
+from simharness.support.safe_repr import shown
+from simharness.systems.training.pytorch import cluster_protocol as protocol
+from simharness.systems.training.pytorch import gradients, samples
+from simharness.systems.training.pytorch.job import Job, leading_imports, project_of, words_of
+from simharness.systems.training.pytorch.records import Epoch, Logs, RankLog, Step
+from simharness.systems.training.pytorch.references import require_same_run, require_steps
+from simharness.systems.training.pytorch.resume import check_resumes
+from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError, NotApplicableError
+
+if TYPE_CHECKING:
+    from simharness.simulator.scenario.mutations import Mutation
+
+_GUEST: Final = "simharness.systems.training.pytorch.guest"
+_NODE: Final = "node"
+_REFERENCE: Final = "reference"
+_EMPTY_DIRECTORY: Final = "/checkpoints"
+"""The working directory of a job whose `checkpoints` is `"."`."""
+_TIMEOUT_SECONDS: Final = 600
+_MAX_LAUNCHES: Final = 10
+_CLAIMS: Final = {
+    "train_replicas_identical": gradients.check_replicas,
+    "train_sample_accounting": samples.check_sample_accounting,
+    "train_epochs_shuffled": samples.check_epochs_shuffled,
+}
+"""The claims about the uninterrupted run. With several machines, they also catch a `LOCAL_RANK` that should be `RANK`."""
+
+
+class Cluster:
+    """A job on simulated machines, which can lose power or be partitioned. Each runs `torchrun`.
+
+    One machine keeps the checkpoints on its own disk, where a power cut loses unsynced data. Several
+    machines share the checkpoint directory as a volume.
+
+    Args:
+        job: The training script. It needs `checkpoints`. If `resume` is a function, it must be a top-level one.
+        machines: The number of machines. It must divide the number of ranks.
+        elastic: If False, the scheduler restarts all machines' `torchrun` when one fails. If True, `torchrun` uses
+            the c10d rendezvous and must take a restarted machine back by itself, unless that machine hosts the rendezvous.
+        without: The names of claims about the uninterrupted run to leave out, such as `"train_sample_accounting"`.
+
+    Attributes:
+        system: The system to pass to `sim.test`.
+
+    Raises:
+        InputError: If an argument is wrong, or the script does not exist.
+
+    Example:
+        >>> from simharness.systems.training import pytorch
+        >>> CLUSTER = pytorch.Cluster(pytorch.Job("-m lab.train", ranks=2, checkpoints="out"), machines=2)
+        >>> @sim.test(CLUSTER.system)
+        ... def test_the_job_survives_lost_machines(world):
+        ...     CLUSTER.check(world)
+    """
+
+    def __init__(self, job: Job, *, machines: int, elastic: bool = False, without: Collection[str] = ()) -> None:
+        _check_arguments(job, machines, without)
+        assert job.checkpoints is not None
+        self._job = job
+        self._machines = machines
+        self._is_elastic = elastic
+        self._claims = {name: check for name, check in _CLAIMS.items() if name not in without}
+        self._checkpoints = job.checkpoints if PurePath(job.checkpoints).parts else _EMPTY_DIRECTORY
+        self._volumes = [protocol.ORDERS, self._checkpoints] if machines > 1 else [protocol.ORDERS]
+        project = project_of(job, sys._getframe(1).f_globals.get("__file__", "./module"))  # noqa: SLF001  # the caller's file
+        self.system: sim.ServiceSystem = sim.system(
+            directory=job.directory,
+            prepare=self._run_reference,
+            timeout_seconds=_TIMEOUT_SECONDS,
+            test={"volumes": self._volumes, "faults": False},
+            node=self._service(project, faults=True),
+            reference=self._service(project, faults=False),
+        )
+
+    def _service(self, project: Path, *, faults: bool) -> sim.Service:
+        job = self._job
+        own_disk: dict[str, Any] = {"files": {self._checkpoints: ""}} if self._machines == 1 else {}
+        return sim.service(
+            self._launcher_command,
+            replicas=self._machines,
+            ready=protocol.LAUNCHER_WAITS,
+            restart="always",
+            faults=faults,
+            power_loss=True,
+            env=job.environment(),
+            volumes=self._volumes,
+            writable=list(job.writable),
+            preload=[f"{_GUEST}.simulated_rank", *leading_imports(job.parsed_command(), project)],
+            # These only say that a worker has ended, or that the scheduler has stopped the launch.
+            tolerate=["ChildFailedError", "SignalException"],
+            **own_disk,
+        )
+
+    def _launcher_command(self, _peer: str, peers: Sequence[str]) -> list[str]:
+        resume = self._job.resume
+        launch = protocol.Launch(
+            command=self._job.parsed_command(),
+            machines=tuple(peers),
+            ranks_per_machine=self._job.ranks // self._machines,
+            is_elastic=self._is_elastic,
+            checkpoints=self._checkpoints,
+            working_directory=_EMPTY_DIRECTORY if self._checkpoints == _EMPTY_DIRECTORY else ".",
+            resume=() if callable(resume) else words_of(resume, "resume"),
+            resume_function=f"{resume.__module__}:{resume.__name__}" if callable(resume) else None,
+        )
+        return ["python", "-m", f"{_GUEST}.launcher", msgspec.json.encode(launch).decode()]
+
+    def _run_reference(self, world: sim.World) -> Logs:
+        """Make and judge the uninterrupted run, and leave an empty checkpoint directory."""
+        self._schedule(world, _REFERENCE)
+        uninterrupted, *restarts = self._attempts(world, _REFERENCE)
+        if restarts:
+            raise ClaimFailedError("the job does not finish, even without a fault")
+        require_steps(uninterrupted)
+        for name, check in self._claims.items():
+            try:
+                with suppress(NotApplicableError):
+                    check(uninterrupted)
+            except InconclusiveError as reason:
+                remedy = f'To do without this claim, pass `without=["{name}"]`'
+                raise InconclusiveError(f"Inconclusive: {reason}. {remedy}") from None
+
+        # A job that always starts again from the beginning would equal the uninterrupted run too.
+        self._schedule(world, _REFERENCE)
+        if check_resumes(self._attempts(world, _REFERENCE), uninterrupted)[1:] == [0]:
+            raise ClaimFailedError(
+                "the finished job starts again at step 1, so it does not resume from its checkpoint directory. "
+                "If it needs arguments to resume, give them as `resume`"
+            )
+        world.kill(_REFERENCE)
+        if self._machines > 1:
+            for entry in sorted(Path(self._checkpoints).iterdir()):
+                shutil.rmtree(entry) if entry.is_dir() and not entry.is_symlink() else entry.unlink()
+        return uninterrupted
+
+    def check(self, world: sim.World, *kinds: "type[Mutation]", **options: Any) -> None:
+        """Run the job under faults, and assert that it finishes and takes the steps of the uninterrupted run.
+
+        Args:
+            world: The argument of the test function.
+            kinds: The fault kinds. By default `sim.fault.Restart`, and with several machines `sim.fault.Partition`.
+            options: Further arguments of `World.faults`.
+        """
+        default_kinds = (sim.fault.Restart, sim.fault.Partition) if self._machines > 1 else (sim.fault.Restart,)
+        with world.faults(*(kinds or default_kinds), **{"services": _NODE, "linger_seconds": 0, **options}):
+            self._schedule(world, _NODE)
+        attempts = self._attempts(world, _NODE)
+        if len(attempts) == 1:
+            require_same_run(attempts[0], world.prepared)
+        else:
+            check_resumes(attempts, world.prepared)
+
+    def _schedule(self, world: sim.World, service: str) -> None:
+        """Launch the job until it has finished on all machines."""
+        machines = self.system.peers(service)
+        launched: dict[str, str] = {}
+        launches = 0
+        while True:
+            finished = {event["token"] for event in world.events(protocol.LAUNCHER_FINISHED)}
+            if launched and finished.issuperset(launched.values()):
+                return
+            latest = {event["peer"]: event["token"] for event in world.events(protocol.LAUNCHER_WAITS)}
+            waiting = [name for name in machines if latest[name] not in (launched.get(name), *finished)]
+            failed = [name for name in waiting if launched.get(name) not in finished]
+            is_job_alive = machines[0] not in waiting and finished.isdisjoint(launched.values())
+            if len(waiting) == len(machines) or (failed and self._is_elastic and is_job_alive):
+                launches += 1
+                if launches > _MAX_LAUNCHES:
+                    raise ClaimFailedError(f"the job does not finish in {_MAX_LAUNCHES} launches")
+                launched |= {name: latest[name] for name in waiting}
+                _write_orders(launched)
+            elif failed:
+                _write_orders(dict.fromkeys(machines, ""))
+            time.sleep(protocol.POLL_SECONDS)
+
+    def _attempts(self, world: sim.World, service: str) -> list[Logs]:
+        """Return the logs of each rank's first process, of its second, and so on. Some of them may be empty."""
+        logs_by_rank: list[dict[str, RankLog]] = [{} for _ in range(self._job.ranks)]
+        for event in world.events(protocol.RECORD):
+            if event["peer"] in self.system.peers(service):
+                log = logs_by_rank[event["rank"]].setdefault(event["process"], RankLog())
+                log.add(msgspec.json.decode(event["record"], type=Epoch | Step))
+        rounds = zip_longest(*([*logs.values()] or [RankLog()] for logs in logs_by_rank), fillvalue=RankLog())
+        return [list(logs) for logs in rounds]
+
+
+def _write_orders(tokens: dict[str, str]) -> None:
+    for machine, token in tokens.items():
+        new = Path(protocol.ORDERS, "new")
+        new.write_text(token, encoding="ascii")
+        new.replace(Path(protocol.ORDERS, machine))
+
+
+def _check_arguments(job: object, machines: object, without: object) -> None:
+    if not isinstance(job, Job) or job.checkpoints is None:
+        raise ArgumentError("pytorch.Cluster(job)", f"must be a `pytorch.Job` with `checkpoints`, not {shown(job)}")
+    if type(machines) is not int or machines < 1 or job.ranks % machines:
+        raise ArgumentError("pytorch.Cluster(machines)", f"must divide the {job.ranks} ranks; it is {shown(machines)}")
+    if not isinstance(without, list | tuple | set) or any(name not in _CLAIMS for name in without):
+        raise ArgumentError("pytorch.Cluster(without)", f"must be a list of these names: {', '.join(_CLAIMS)}")
+    if callable(job.resume) and not getattr(job.resume, "__qualname__", "").isidentifier():
+        raise ArgumentError("Job.resume", "must be a function at the top level of a module, so that a simulated machine can import it")

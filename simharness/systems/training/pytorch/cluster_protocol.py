@@ -1,0 +1,48 @@
+"""How the test function of a `Cluster` starts and stops the job on its machines, and what they report.
+
+The test function acts as the scheduler. Each time a machine's launcher starts, it draws a *token* and
+reports it. It runs `torchrun` for as long as its order file holds that token, so an order that was
+meant for its predecessor cannot start it. The order files are on a volume, where no fault reaches them.
+"""
+
+import json
+import os
+from typing import Final
+
+import msgspec
+
+from simharness.systems.training.pytorch.records import Command
+
+ORDERS: Final = "/orders"
+"""The volume with a file for each machine."""
+POLL_SECONDS: Final = 0.5
+
+LAUNCHER_WAITS: Final = "TrainLauncherWaits"
+LAUNCHER_FINISHED: Final = "TrainLauncherFinished"
+"""Two event kinds with the field `token`. The second means that `torchrun` has succeeded."""
+RECORD: Final = "TrainRecord"
+"""The event kind for a record of the probe. It has the `rank`, a token for its `process`, and the `record` as JSON."""
+
+
+class Launch(msgspec.Struct, frozen=True, kw_only=True):
+    """The argument of a launcher, as JSON."""
+
+    command: Command
+    machines: tuple[str, ...]
+    ranks_per_machine: int
+    is_elastic: bool
+    checkpoints: str
+    working_directory: str
+    resume: tuple[str, ...]
+    resume_function: str | None
+    """A function that replaces `resume`, as `module:name`."""
+
+
+def new_token() -> str:
+    """Return a token. The simulator seeds the random bytes."""
+    return os.urandom(4).hex()
+
+
+def emit(kind: str, **fields: object) -> None:
+    """Record an event. A single write keeps it apart from the output of the other ranks."""
+    os.write(1, f"\n{json.dumps({'kind': kind, **fields})}\n".encode())

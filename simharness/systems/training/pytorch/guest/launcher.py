@@ -1,0 +1,58 @@
+"""The command of a simulated machine: wait for the scheduler's order, and run `torchrun`. See `cluster_protocol.py`."""
+
+import os
+import pkgutil
+import signal
+import sys
+import threading
+import time
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from torch.distributed import run as torchrun
+
+from simharness.systems.training.pytorch import cluster_protocol as protocol
+from simharness.systems.training.pytorch.job import restart_arguments
+
+_RANK_MODULE: Final = "simharness.systems.training.pytorch.guest.simulated_rank"
+_PORT: Final = 29400
+_MAX_RESTARTS: Final = 10
+
+
+def main() -> None:
+    """Run one launch. The machine's restart policy then starts the next launcher."""
+    launch = msgspec.json.decode(sys.argv[1], type=protocol.Launch)
+    order = Path(protocol.ORDERS, os.environ["PEER"])
+    token = protocol.new_token()
+
+    def wait_until(*, is_ordered: bool) -> None:
+        while (order.exists() and order.read_text(encoding="ascii") == token) is not is_ordered:
+            time.sleep(protocol.POLL_SECONDS)
+
+    def stop_when_ordered() -> None:
+        wait_until(is_ordered=False)
+        os.kill(os.getpid(), signal.SIGTERM)
+
+    protocol.emit(protocol.LAUNCHER_WAITS, token=token)
+    wait_until(is_ordered=True)
+    threading.Thread(target=stop_when_ordered, daemon=True).start()
+
+    resume = launch.resume if launch.resume_function is None else pkgutil.resolve_name(launch.resume_function)
+    command = launch.command.with_arguments(restart_arguments(resume, Path(launch.checkpoints).absolute()))
+    rank_arguments = [msgspec.json.encode(command).decode(), launch.working_directory]
+    torchrun.main([*_torchrun_options(launch), "-m", _RANK_MODULE, *rank_arguments])
+    protocol.emit(protocol.LAUNCHER_FINISHED, token=token)
+
+
+def _torchrun_options(launch: protocol.Launch) -> list[str]:
+    first = launch.machines[0]
+    options = [f"--nnodes={len(launch.machines)}", f"--nproc-per-node={launch.ranks_per_machine}", "--monitor-interval=1"]
+    if launch.is_elastic:
+        return [*options, f"--max-restarts={_MAX_RESTARTS}", "--rdzv-backend=c10d", f"--rdzv-endpoint={first}:{_PORT}", "--rdzv-id=job"]
+    node_rank = launch.machines.index(os.environ["PEER"])
+    return [*options, f"--node-rank={node_rank}", f"--master-addr={first}", f"--master-port={_PORT}"]
+
+
+if __name__ == "__main__":
+    main()
