@@ -41,6 +41,7 @@ _LAZY_IMPORTS: Final = {
     "httpx": ("httpcore", "certifi", "encodings.idna"),
     "sqlalchemy": ("sqlalchemy.dialects.postgresql", "psycopg", "psycopg2"),
     "starlette": ("anyio._backends._asyncio",),
+    "torch": ("torch._dynamo",),  # each optimizer imports it
     "uvicorn": (
         *("uvicorn.lifespan.on", "uvicorn.loops.auto", "uvicorn.loops.asyncio"),
         *("uvicorn.protocols.http.auto", "uvicorn.protocols.websockets.auto"),

@@ -16,6 +16,13 @@ _LIBC.memmem.restype = ctypes.c_void_p
 _LIBC.memmem.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_char_p, ctypes.c_size_t)
 _PT_LOAD: Final = 1
 _PF_R: Final = 4
+_READ_AFTER_IMPORT: Final = {
+    b"libtorch_cpu.so": (
+        *("MASTER_ADDR", "MASTER_PORT"),
+        *("TORCHELASTIC_USE_AGENT_STORE", "TORCH_NCCL_ASYNC_ERROR_HANDLING"),
+    ),
+}
+"""Variables that a library names, but does not read while it is imported. `torchrun` sets these for its workers."""
 
 
 class Library(NamedTuple):
@@ -23,9 +30,12 @@ class Library(NamedTuple):
 
     regions: tuple[range, ...]
     """The addresses that hold its strings."""
+    file_name: bytes = b""
 
     def may_read(self, variable: str) -> bool:
         """Tell whether the library contains the name, other than as the end of a longer name (`HOST` in `PGHOST`)."""
+        if variable in _READ_AFTER_IMPORT.get(self.file_name, ()):
+            return False
         for address in self.find(os.fsencode(variable)):
             if any(address == region.start for region in self.regions):
                 return True  # the memory before a region may be unreadable
@@ -112,7 +122,7 @@ class _LinuxLoads:
             if segment.type == _PT_LOAD and segment.flags & _PF_R:
                 start = info.base + segment.address
                 regions.append(range(start, start + segment.file_size))
-        library = Library(tuple(regions))
+        library = Library(tuple(regions), info.name.rpartition(b"/")[2])
         if any(library.find(b"getenv")):
             self._new.append(library)
         return False

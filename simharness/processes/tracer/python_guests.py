@@ -88,7 +88,7 @@ class PythonGuests:
             self.measured_packages,
             self.arc,
             self.imports.watch_calls,
-            self.imports.last_use,
+            self.imports.next_use,
             self.imports.give_up_import,
             self.stalls.visit,
             self.stalls.stall,

@@ -6,13 +6,14 @@ module calls `os.getpid()` on import:
 
 1. The template sends `watch_calls`, and starts the import.
 2. The scheduler passes the system call to `note_call`, which signals the template.
-3. The signal handler fetches `last_use`, and abandons the module with `give_up_import`.
+3. The signal handler fetches `next_use`, and abandons the module with `give_up_import`.
 
 Any system call counts as machine-specific unless it is known to be harmless. Wrongly giving up an
 import only costs time, whereas wrongly sharing it gives all peers the same value.
 """
 
 import time
+from collections import deque
 from contextlib import suppress
 from typing import Final
 
@@ -28,7 +29,7 @@ from simharness.support.project import is_in_packages
 _SAME_ON_ALL_MACHINES: Final = frozenset(
     {
         *("getuid", "geteuid", "getgid", "getegid", "sysinfo", "prlimit64", "sched_getaffinity", "clock_getres"),
-        *("futex", "getcwd", "request"),
+        *("futex", "getcwd", "request", "sched_setaffinity"),
         "gettid",  # each extension in Rust asks for it, and uses it only in messages
     }
 )
@@ -38,6 +39,8 @@ _PATH_ARGUMENTS: Final = {
     **dict.fromkeys(("openat", "newfstatat", "statx", "faccessat", "faccessat2"), 1),
 }
 """For each system call, the index of its path argument."""
+_MAX_PATH_CHARACTERS: Final = 200
+"""Keeps the answer of `next_use` short. The template would repeat a request with a long answer, and miss a use."""
 
 
 class TemplateImports:
@@ -48,11 +51,13 @@ class TemplateImports:
         """The thread of a template that imports modules for the peers."""
         self.unshared: dict[UnsharedImport, None] = {}
         """The imports that a template has given up."""
-        self._last_use = ""
+        self._uses: deque[str] = deque()
+        """The uses that the template has not fetched yet. C code can make several before the signal handler runs."""
 
     def watch_calls(self, thread: Thread, is_importing: bool) -> None:
         """Request: start or stop watching the system calls of a template's import."""
         self.importing = thread if is_importing else None
+        self._uses.clear()  # an abandoned import may have left some
 
     def note_call(self, thread: Thread) -> None:
         """Signal the template if its call depends on the machine.
@@ -60,12 +65,12 @@ class TemplateImports:
         Only the template knows which module made the call.
         """
         if thread is self.importing and _depends_on_machine(thread):
-            self._last_use = f"the system call {thread.call_name}"
+            self._uses.append(_describe_use(thread))
             signals.send(thread, CALL_GUEST, to_process=False)
 
-    def last_use(self, _thread: Thread) -> str:
-        """Request: describe the system call that `note_call` last signalled."""
-        return self._last_use
+    def next_use(self, _thread: Thread) -> str:
+        """Request: take the oldest use that `note_call` has signalled. Return an empty string if none is left."""
+        return self._uses.popleft() if self._uses else ""
 
     def give_up_import(
         self, _thread: Thread, running: list[str], resource: str, loaded: list[str] | None, path: list[str]
@@ -89,6 +94,14 @@ class TemplateImports:
         self.unshared[UnsharedImport(module, f"uses {resource} on import", tuple(running))] = None
         given_up = [package for cause in self.unshared for package in cause.packages or ()]
         return [name for name in names if not is_in_packages(name, given_up)]
+
+
+def _describe_use(thread: Thread) -> str:
+    """Name the file that the current call reads, or else the call."""
+    path = _path_read(thread)
+    if path in thread.machine.streams:
+        return f"the file of {thread.machine.streams[path]}"
+    return f"the file {path[:_MAX_PATH_CHARACTERS]}" if path else f"the system call {thread.call_name}"
 
 
 def _depends_on_machine(thread: Thread) -> bool:

@@ -24,7 +24,13 @@ from typing import Final, NoReturn
 
 from simharness.processes.guest import object_hashes, randomness, sharing
 from simharness.processes.shared import frames
-from simharness.processes.tracer.guest import guest_coverage, guest_random, import_locks, lock_holders
+from simharness.processes.tracer.guest import (
+    guest_coverage,
+    guest_random,
+    import_locks,
+    lock_holders,
+    numeric_libraries,
+)
 from simharness.processes.tracer.guest.process import PythonProcess
 from simharness.processes.tracer.shared.guest_script import CALL_GUEST, LIBC, enter_machine, request
 
@@ -35,6 +41,8 @@ _HARMLESS_UNDER_TRACER: Final = (
     "ctypes.util._findSoname_ldconfig",  # `find_library` runs a program that describes installed files, which all peers have
     "platform._syscmd_file",  # so does `platform.architecture`
     "pydantic.plugin._schema_validator.create_schema_validator",  # the first call seeds the hash tables of `pydantic_core`
+    ("posixpath.realpath", "the file /tmp"),  # asks whether it is a link, for packages that are installed below it
+    *numeric_libraries.HARMLESS_USES,
 )
 
 
@@ -44,8 +52,19 @@ class _MachineRandomness(randomness.SystemRandomness):
     A source in this process would give all its forked workers the same numbers.
     """
 
+    def __init__(self) -> None:
+        super().__init__()
+        self._libraries = numeric_libraries.NumericLibraries()
+
     def urandom(self, size: int) -> bytes:
         return os.urandom(size)
+
+    def has_used_generator(self) -> bool:
+        return super().has_used_generator() or self._libraries.has_used_generator()
+
+    def reseed(self, seed: int) -> None:
+        super().reseed(seed)
+        self._libraries.start_copy()
 
 
 def main() -> None:
@@ -149,8 +168,11 @@ class _Importer:
 
     def _on_machine_specific_call(self, _number: int, frame: FrameType | None) -> None:
         # Calls outside of an import are those of the watch itself.
-        if frame is not None and any(outer.f_code.co_name == "resolve_name" for outer in frames.frames_of(frame)):
-            self._watch.use(request("last_use"))
+        stack = [] if frame is None else frames.frames_of(frame)
+        is_in_import = any(outer.f_code.co_name == "resolve_name" for outer in stack)
+        while resource := request("next_use"):
+            if is_in_import:
+                self._watch.use(resource)
 
     def _give_up(self, reason: str) -> NoReturn:
         """Abandon the current import: tell the parent how to continue without it, and exit.

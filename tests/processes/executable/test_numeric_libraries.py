@@ -1,0 +1,66 @@
+"""A template shares numpy and torch, and each copy gets the random seeds that an import would draw."""
+
+from pathlib import Path
+from textwrap import dedent
+
+import pytest
+
+from tests.processes.executable.support import needs, python, run
+
+pytestmark = pytest.mark.slow
+LIBRARIES = [
+    pytest.param("numpy.random", "numpy.random.rand()", "numpy.random.seed(1)", marks=needs(packages=("numpy",))),
+    pytest.param(
+        "torch", "torch.rand(1).item()", "torch.manual_seed(1)", marks=[needs(packages=("torch",)), pytest.mark.nightly]
+    ),
+]
+
+
+@pytest.fixture
+def packages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """An empty directory of installed packages."""
+    (tmp_path / "any-1.dist-info").mkdir()
+    monkeypatch.syspath_prepend(tmp_path)
+    return tmp_path
+
+
+@pytest.mark.parametrize(("library", "draw", "seed"), LIBRARIES)
+def test_each_copy_has_its_own_seed(packages: Path, library: str, draw: str, seed: str) -> None:
+    """A fork inherits the state. A package that draws or seeds on import runs in each peer."""
+    (packages / "draws.py").write_text(f"import {library}\nVALUE = {draw}")
+    (packages / "seeds.py").write_text(f"import {library}\n{seed}")
+    code = f"""
+        import os, sys
+        print([name for name in ("{library}", "draws", "seeds") if name in sys.modules])
+        import {library}, draws
+        print(draws.VALUE)
+        if child := os.fork():
+            os.wait()
+        print({draw})
+        if not child:
+            os._exit(0)
+        import seeds
+        print({draw})
+    """
+    peers = dict.fromkeys("ab", python("-c", dedent(code)))
+    ran = run(peers)
+    shared, on_import, in_child, in_parent, seeded = zip(ran.printed("a"), ran.printed("b"), strict=True)
+    assert shared == (f"['{library}']",) * 2
+    assert len({*on_import, *in_parent}) == 4
+    assert in_child == in_parent
+    assert seeded[0] == seeded[1]
+    assert run(peers).digest == ran.digest
+    assert run(peers, seed=2).printed("a")[1] != on_import[0]
+
+
+@pytest.mark.parametrize(("first_call", "is_shared"), [("int", True), ("os.getpid", False)])
+def test_a_harmless_use_excuses_no_other(packages: Path, first_call: str, is_shared: bool) -> None:
+    """Both calls are made before Python can run a signal handler, as in the C code of another version."""
+    module = packages / "numpy/_core/multiarray.py"
+    module.parent.mkdir(parents=True)
+    (packages / "numpy/__init__.py").touch()
+    module.write_text(
+        f"import functools, operator, os\nlist(map(operator.call, [{first_call}, functools.partial(os.fstat, 1)]))"
+    )
+    code = "import sys; print('numpy._core.multiarray' in sys.modules); import numpy._core.multiarray"
+    assert run({"a": python("-c", code)}).printed() == [str(is_shared)]
