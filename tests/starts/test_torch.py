@@ -1,10 +1,13 @@
-"""`torchrun` trains with four ranks, although importing torch five times takes more calls than `max_busy_calls`."""
+"""`torchrun` trains with several ranks, which import torch either themselves or through the template."""
 
 from pathlib import Path
 
 import pytest
 
+from simharness.simulator.scenario.mutations import Restart
 from tests.processes.executable.support import needs, run
+from tests.processes.executable.test_copies import ColdRun
+from tests.processes.running import S
 
 pytestmark = [pytest.mark.slow, pytest.mark.nightly, needs("torchrun", packages=("torch",))]
 TRAINING = """
@@ -29,9 +32,27 @@ dist.destroy_process_group()
 
 
 def test_four_ranks_reach_the_same_weights(tmp_path: Path) -> None:
+    """Each starts cold, because `torchrun` sets OMP_NUM_THREADS. That takes more calls than `max_busy_calls`."""
     script = tmp_path / "train.py"
     script.write_text(TRAINING)
     command = ["torchrun", "--standalone", "--nproc-per-node=4", "train.py"]
     ran = run({"a": {"command": command, "files": {"train.py": str(script)}}}, seconds=30)
     weights = [line for line in ran.printed() if line.startswith("weights")]
     assert (len(weights), len(set(weights)), ran.failures()) == (4, 1, [])
+
+
+def test_workers_start_warm_with_their_own_seeds_also_from_a_snapshot(tmp_path: Path) -> None:
+    script = tmp_path / "train.py"
+    preamble = (
+        "import sys\nprint('start', 'torch._dynamo' in sys.modules)\nimport torch\nprint('seed', torch.initial_seed())"
+    )
+    script.write_text(f"{preamble}\n{TRAINING}\nimport time\ntime.sleep(9)")
+    options = ["--nnodes=2", "--rdzv-backend=c10d", "--rdzv-endpoint=a:29400", "--rdzv-id=job", "--monitor-interval=1"]
+    node = {"command": ["torchrun", *options, "train.py"], "files": {"train.py": str(script)}}
+    restart = Restart(at_ns=4 * S, peers=("a", "b"), down_ns=S)
+    cold = ColdRun({"a": node, "b": node}, seconds=9, mutations=(restart,))
+    lines = cold.ran.printed("a") + cold.ran.printed("b")
+    assert lines.count("start True") == 4
+    assert len({line for line in lines if line.startswith("seed")}) == 4
+    assert cold.ran.failures() == []
+    assert cold.check_branches(cold.first_after(3 * S)) == []

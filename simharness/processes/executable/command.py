@@ -20,9 +20,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from msgspec.structs import replace
+
 from simharness.processes.containment.permissions import project_directories
 from simharness.processes.executable import python_command
-from simharness.processes.shared.module_search import search_path
+from simharness.processes.shared.module_search import missing_module, search_path
 from simharness.processes.shared.process_protocol import BASE_ENVIRONMENT, installation_variables
 from simharness.processes.tracer.shared.command_server import SETTINGS_VARIABLE
 from simharness.processes.tracer.shared.installed import (
@@ -33,7 +35,7 @@ from simharness.processes.tracer.shared.installed import (
     with_own_directory,
 )
 from simharness.processes.tracer.shared.peer_disk import VOLATILE, walk
-from simharness.processes.tracer.shared.protocol import HOME, Image, PythonStart, Sidecar, Template
+from simharness.processes.tracer.shared.protocol import HOME, Image, PythonChild, PythonStart, Sidecar, Template
 from simharness.simulator.scenario_files.env_files import variables_of
 from simharness.support import own_package
 from simharness.support.file_digests import digest_of_version, file_digest
@@ -183,6 +185,33 @@ def template_for(program: str, config: Mapping[str, Any], python: PythonStart | 
         measured_packages=measured_coverage.measured_packages(),
         working_directory=directory if directory and not config.get("start_in_home") else HOME,
     )
+
+
+def children_of(python: PythonStart, config: Mapping[str, Any]) -> Iterator[PythonChild]:
+    """Yield the Python programs with which a command's arguments end, as in `torchrun --standalone train.py --fast`.
+
+    A program is left out unless its source shows that modules may be imported ahead of it.
+    """
+    env = tuple(sorted(variables_of(config).items()))
+    for index in range(len(python.arguments)):
+        words = python.arguments[index:]
+        start = python_command.parse_arguments(words)
+        if start is None or (real_start := _with_real_source(start, config)) is None:
+            continue
+        shared = python_command.imports_for(real_start, env, tuple(search_path()))
+        if not shared.unshared:
+            yield PythonChild(words, start, shared.watched_variables)
+
+
+def _with_real_source(start: PythonStart, config: Mapping[str, Any]) -> PythonStart | None:
+    """Return a module or a script as the engine finds it, or None if it has no source file."""
+    if start.kind == "module":
+        return None if missing_module(start.target) else start
+    script = os.path.join(directory_of(config), start.target)  # noqa: PTH118  # the target may be an invalid path
+    if _is_on_disk(guest_path(start.target), config):
+        script = real_path(guest_path(start.target), config["files"])
+    is_found = start.kind == "script" and os.path.isfile(script)  # noqa: PTH113  # it never raises
+    return replace(start, target=script) if is_found else None
 
 
 def command_server(port: int, commands: Mapping[str, Sequence[str]], env: Mapping[str, str]) -> Sidecar:

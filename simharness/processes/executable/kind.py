@@ -134,6 +134,7 @@ def _build_boot_request(context: HostContext, words: Sequence[str], image: Image
         mounts=command.mounts_of(config),
         template=command.template_for(program, config, python),
         python=python,
+        children=tuple(command.children_of(python, config)) if python else (),
         directory=command.directory_of(config),
         peer=name,
         peers=peers,

@@ -22,10 +22,8 @@ from typing import Final, NamedTuple
 from simharness.processes.shared import module_search
 from simharness.processes.shared.assigned_variables import variables_in_env_files
 from simharness.processes.tracer.shared.installed import is_this_python, python_directory
-from simharness.processes.tracer.shared.protocol import PythonStart, UnsharedImport
+from simharness.processes.tracer.shared.protocol import IMPLIED_OPTIONS, PythonStart, UnsharedImport
 
-_IMPLIED_OPTIONS: Final = ("-u", "-B")
-"""Interpreter options that we can ignore, because every peer's environment has the same effect."""
 _INTERPRETER: Final = re.compile(rb"#!(?:/bin/sh\n'''exec' [\"']?|(/usr/bin/env ))?(?P<interpreter>[^\n\"']+)")
 """A shebang. Installers go through `sh` if Python's path is too long for a shebang."""
 _HEAD_BYTES: Final = 1024
@@ -56,13 +54,18 @@ A template cannot learn them from earlier runs: what it has imported changes the
 def parse(command: Sequence[str]) -> PythonStart | None:
     """Return the script, module or code that a command runs.
 
-    Return None for other programs, and for interpreter options other than `_IMPLIED_OPTIONS`.
+    Return None for other programs, and for interpreter options other than `IMPLIED_OPTIONS`.
     """
     program, *arguments = command
     if not is_this_python(program):
         return PythonStart("script", program, tuple(arguments)) if _is_console_script(program) else None
-    while arguments and arguments[0] in _IMPLIED_OPTIONS:
+    while arguments and arguments[0] in IMPLIED_OPTIONS:
         del arguments[0]
+    return parse_arguments(arguments)
+
+
+def parse_arguments(arguments: Sequence[str]) -> PythonStart | None:
+    """Return what the interpreter runs for these arguments, or None if they begin with another option."""
     match arguments:
         case ["-m", module, *rest]:
             return PythonStart("module", module, tuple(rest))

@@ -140,9 +140,8 @@ def _with_input_recording(boot: Boot) -> Boot:
     """Make a step record the files that it reads. This disables preloading, whose reads would be missed."""
     # Coverage is not measured, because it would depend on whether the result is cached.
     template = replace(boot.template, imports=None, measured_packages=None)
-    return replace(
-        boot, python=None, template=template, site_hook=site_hook.describe(explains_listings=True), records_inputs=True
-    )
+    hook = site_hook.describe(explains_listings=True)
+    return replace(boot, python=None, children=(), template=template, site_hook=hook, records_inputs=True)
 
 
 def _title(command: Sequence[str]) -> str:

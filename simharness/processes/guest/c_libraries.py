@@ -8,6 +8,7 @@ import ctypes
 import os
 import sys
 from collections.abc import Iterator
+from functools import cache
 from typing import Any, Final, NamedTuple
 
 _LIBC: Final = ctypes.PyDLL(None)
@@ -32,6 +33,7 @@ class Library(NamedTuple):
     """The addresses that hold its strings."""
     file_name: bytes = b""
 
+    @cache  # noqa: B019  # libraries stay loaded, and a search of torch's takes a tenth of a second
     def may_read(self, variable: str) -> bool:
         """Tell whether the library contains the name, other than as the end of a longer name (`HOST` in `PGHOST`)."""
         if variable in _READ_AFTER_IMPORT.get(self.file_name, ()):

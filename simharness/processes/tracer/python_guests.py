@@ -20,6 +20,7 @@ import msgspec
 
 from simharness.processes.shared.debugger_protocol import DebuggerAction, DebuggerAnswer, DebuggerRequest
 from simharness.processes.shared.process_protocol import RawOrigin, Statement
+from simharness.processes.tracer import warm_exec
 from simharness.processes.tracer.calls import signals
 from simharness.processes.tracer.calls.action import DONE_FREE
 from simharness.processes.tracer.calls.handler import HandlerResult, handles
@@ -109,6 +110,12 @@ class PythonGuests:
         return {"start": _describe_start, "ready": _become_ready, **{method.__name__: method for method in methods}}
 
     # --- the process ------------------------------------------------------------------------------------------------------
+
+    def start_warm_if_possible(self, thread: Thread, path: str) -> None:
+        """Replace the program that `execve` has just loaded from `path` with a copy of the template, if that can run it."""
+        wanted = warm_exec.describe(thread, path)
+        if wanted is not None and self._shared.copy_template_over(thread):
+            thread.process.warm_exec = wanted
 
     def begin_command(self, thread: Thread, statements_flag: int) -> None:
         """Request: the process has installed its signal handlers, and is about to run its command."""
@@ -237,6 +244,9 @@ def _describe_start(thread: Thread) -> dict[str, Any]:
     template_fields = {name: getattr(start.template, name) for name in ("imports", "watched_variables")}
     fields["python"] = msgspec.to_builtins(start.python)
     fields["sidecar"] = msgspec.to_builtins(start.sidecar)
+    fields["is_exec"] = thread.process.warm_exec is not None
+    if thread.process.warm_exec is not None:
+        fields |= msgspec.to_builtins(thread.process.warm_exec)
     return fields | template_fields
 
 

@@ -193,7 +193,9 @@ def _real_process_path(thread: Thread, match: re.Match[str]) -> str:
         target = processes.thread(target_id)
     except ProcessLookupError:
         raise failure(errno.ENOENT) from None
-    if _PASSED_THROUGH.match(name):
+    warm_exec = target.process.warm_exec
+    replaced_files = warm_exec.process_files() if warm_exec else {}
+    if _PASSED_THROUGH.match(name) and name not in replaced_files:
         return f"/proc/{target.tid}/{name}"
     if name == "net" or name.startswith("net/"):
         return real_path(thread, f"/proc/{name}")
@@ -204,7 +206,7 @@ def _real_process_path(thread: Thread, match: re.Match[str]) -> str:
         _make_directory(thread, real)
     elif name == "smaps":
         _write_file(thread, real, _format_smaps(target))
-    elif (text := _process_files(target, target_id).get(name)) is not None:
+    elif (text := (_process_files(target, target_id) | replaced_files).get(name)) is not None:
         _write_file(thread, real, text)
     else:
         raise failure(errno.ENOENT)
@@ -225,7 +227,7 @@ def _write_file(thread: Thread, path: Path, text: str) -> None:
     written[str(path)] = text
     is_new = not path.exists()
     _make_directory(thread, path.parent)
-    path.write_text(text)
+    path.write_bytes(os.fsencode(text))
     if is_new:
         thread.machine.disk.note_created(str(path), thread.machine.wall_ns())
 

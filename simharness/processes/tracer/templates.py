@@ -6,12 +6,16 @@ For each new machine, the tracer rewinds the template and repeats that call.
 
 import os
 
+from simharness.processes.tracer.abi.fcntl import F_SETFD
 from simharness.processes.tracer.calls.processes import fork_template
 from simharness.processes.tracer.machine import ExecutableMachine
 from simharness.processes.tracer.ptrace import ThreadEndedError
 from simharness.processes.tracer.shared.protocol import Template
+from simharness.processes.tracer.snapshots.guest_calls import call_in
+from simharness.processes.tracer.snapshots.open_files import send_descriptors
 from simharness.processes.tracer.snapshots.parking import park, prepare_to_park, unpark
-from simharness.processes.tracer.threads import Process, Thread
+from simharness.processes.tracer.threads import INIT_ID, Process, Thread
+from simharness.processes.tracer.warm_exec import STANDARD_STREAMS
 
 
 class ReadyTemplate:
@@ -19,7 +23,7 @@ class ReadyTemplate:
 
     Between uses the template is *parked*: idle and detached from ptrace. The tracer's own forks,
     which continue from snapshots, can therefore use it too. Each use is a successful `wake`
-    followed by `copy_into`, which parks the template again.
+    followed by `copy_into` or `copy_over`, which parks the template again.
     """
 
     def __init__(self, thread: Thread) -> None:
@@ -52,11 +56,40 @@ class ReadyTemplate:
 
     def copy_into(self, machine: ExecutableMachine) -> Process:
         """Fork the first process of `machine`. Every fork starts with identical memory."""
+        process = self._fork(machine).process
+        # The inherited ids belong to the template's machine.
+        process.group = process.session = INIT_ID
+        return process
+
+    def copy_over(self, thread: Thread) -> None:
+        """Replace a program that `execve` has just loaded with a fork, which gets its standard streams and its umask."""
+        process = thread.process
+        status = process.read_file("status")
+        umask = int(status.partition(b"\nUmask:")[2].split()[0], 8)
+        streams = [process.copy_descriptor(number) for number in STANDARD_STREAMS]
+        self._fork(thread.machine, thread)
+        process.call_address = self._thread.process.call_address
+        process.vdso_address = self._thread.process.vdso_address
+        process.stalls_itself = self._thread.process.stalls_itself
+
+        registers_after_fork: list[int] = thread.registers[:]
+        call_in(thread, "umask", umask)
+        for number in STANDARD_STREAMS:
+            call_in(thread, "close", number)
+        send_descriptors(process, streams)
+        call_in(thread, "close", len(streams))  # the socket that has received them
+        for number in STANDARD_STREAMS:
+            call_in(thread, "fcntl", number, F_SETFD, 0)
+            os.close(streams[number])
+        thread.registers[:] = registers_after_fork
+        thread.store_registers()
+
+    def _fork(self, machine: ExecutableMachine, replaced: Thread | None = None) -> Thread:
         self._thread.rewind(self._registers_at_fork)
         os.sched_setaffinity(self._thread.tid, os.sched_getaffinity(0))
-        child = fork_template(self._thread, machine)
+        child = fork_template(self._thread, machine, replaced)
         park(self._thread)
-        return child.process
+        return child
 
     def close(self) -> None:
         """Stop using the template. It is killed if this tracer has started it."""

@@ -55,7 +55,10 @@ def _execute_path(thread: Thread, directory: int, path: str, path_index: int) ->
         argv_index = path_index + 1
         rest_at = arguments[argv_index] + POINTER.size
         arguments[argv_index] = _store_argv(thread, [*interpreter, os.fsencode(path)], rest_at)
-    processes.execute(thread, posixpath.basename(path), arguments)
+    # A copy of the template calls `execve` before its command begins only to ask for a cold start.
+    wants_cold_start = thread.process.warm_exec is not None and not thread.process.is_warm
+    if processes.execute(thread, posixpath.basename(path), arguments) and not wants_cold_start:
+        thread.machine.python.start_warm_if_possible(thread, path)
     return DONE
 
 

@@ -108,11 +108,23 @@ class Processes:
         return process
 
     def replace_thread(self, thread: Thread, tid: int) -> None:
-        """Point `thread` at its copy from a snapshot, whose real id is `tid`. The virtual id stays."""
+        """Point `thread` at its replacement, such as a copy from a snapshot, whose real id is `tid`. The virtual id stays."""
         self._machine.tracees.wait_for_new(tid)
         self._virtual_ids[tid] = self._virtual_ids[thread.tid]
         thread.tid = tid
         self._machine.tracees.by_tid[tid] = thread
+
+    def replace_process(self, thread: Thread, pid: int) -> Thread:
+        """Kill the real process of a lone thread, and let the new process `pid` take its place. Return the thread."""
+        tracees = self._machine.tracees
+        old_pid = thread.tid
+        self.replace_thread(thread, pid)
+        del tracees.by_tid[old_pid]  # so that no guest learns of its end
+        system_call("pidfd_send_signal", thread.process.pidfd, signal.SIGKILL)
+        while tracees.next_stop() != (old_pid, 0):
+            pass
+        thread.process.replace_by_copy(pid)
+        return thread
 
     def virtual_id(self, real_id: int) -> int:
         """Translate a real id. A process outside the machine appears as init.
@@ -236,8 +248,10 @@ def release_vfork_parent(process: Process) -> None:
         parent.machine.scheduler.wake(parent)
 
 
-def clone_into(thread: Thread, machine: "ExecutableMachine", flags: int) -> Thread | None:
-    """Run the thread's pending `clone` or `fork`, and add the child to `machine`.
+def clone_into(
+    thread: Thread, machine: "ExecutableMachine", flags: int, replaced: Thread | None = None
+) -> Thread | None:
+    """Run the thread's pending `clone` or `fork`, and add the child to `machine`, or put it in the place of `replaced`.
 
     Return the child, or None if the call failed. On success the parent is still inside the call,
     and the caller must complete it with `thread.enter()`.
@@ -251,7 +265,10 @@ def clone_into(thread: Thread, machine: "ExecutableMachine", flags: int) -> Thre
     _restore_arguments(thread, saved)
     if has_failed:
         return None
-    child = machine.processes.add(thread.event_message(), thread, flags)
+    if replaced is None:
+        child = machine.processes.add(thread.event_message(), thread, flags)
+    else:
+        child = machine.processes.replace_process(replaced, thread.event_message())
     child.load_registers()
     _restore_arguments(child, saved)
     virtual_id = machine.processes.virtual_id(child.tid)
@@ -272,13 +289,11 @@ def _restore_arguments(thread: Thread, saved: list[int]) -> None:
     thread.store_registers()
 
 
-def fork_template(thread: Thread, machine: "ExecutableMachine") -> Thread:
-    """Fork a template, a preloaded Python process waiting in `clone`. The child joins `machine`."""
-    child = clone_into(thread, machine, thread.arguments[0] | CLONE_PARENT)
+def fork_template(thread: Thread, machine: "ExecutableMachine", replaced: Thread | None = None) -> Thread:
+    """Fork a template, a preloaded Python process waiting in `clone`. See `clone_into` for the arguments."""
+    child = clone_into(thread, machine, thread.arguments[0] | CLONE_PARENT, replaced)
     if child is None:
         raise failure(-thread.registers[RESULT])
-    # The inherited ids belong to the template's machine.
-    child.process.group = child.process.session = INIT_ID
     thread.enter()
     return child
 
@@ -307,14 +322,14 @@ def _clone(thread: Thread, flags: int) -> Waiting[int | CallAction]:
     return virtual_id
 
 
-def execute(thread: Thread, name: str, arguments: list[int]) -> None:
-    """Run the pending `execve` with these arguments, and rename the process to `name` on success."""
+def execute(thread: Thread, name: str, arguments: list[int]) -> bool:
+    """Run the pending `execve` with these arguments, and rename the process to `name`. Return whether it has succeeded."""
     saved: list[int] = thread.registers[:]
     if thread.enter(*arguments) != EXEC_STOP:
         result = thread.registers[RESULT]
         thread.registers[:] = saved
         thread.finish(result)
-        return
+        return False
     process = thread.process
     # `execve` kills all other threads. Wait until they are gone.
     while len(process.threads) > 1:
@@ -324,6 +339,7 @@ def execute(thread: Thread, name: str, arguments: list[int]) -> None:
     thread.clear_tid_address = 0
     instructions.after_execve(thread)
     release_vfork_parent(process)
+    return True
 
 
 @handles("exit")

@@ -31,6 +31,13 @@ HARMLESS_USES: Final = (
     "torch._library.utils.get_source",  # finds its caller's line with `inspect`, which looks at the file of each module
     "torch.distributed._composable.contract.generate_state_key",  # a random name for a private attribute
 )
+TORCHRUN_VARIABLES: Final = (
+    *("RANK", "LOCAL_RANK", "GROUP_RANK", "ROLE_RANK", "ROLE_NAME"),
+    *("WORLD_SIZE", "LOCAL_WORLD_SIZE", "GROUP_WORLD_SIZE", "ROLE_WORLD_SIZE"),
+    *("TORCHELASTIC_RESTART_COUNT", "TORCHELASTIC_MAX_RESTARTS", "TORCHELASTIC_RUN_ID"),
+    *("TORCHELASTIC_ERROR_FILE", "TORCHELASTIC_SIGNALS_TO_HANDLE"),
+)
+"""Variables that `torchrun` gives its workers. The list only saves time."""
 
 
 class _Generator(NamedTuple):

@@ -93,7 +93,7 @@ class PythonProcess:
     Create one instance, and then call exactly one of these methods:
 
     - `run`, in a process forked from a template (`template.py`). We run the command ourselves.
-    - `attach`, in a process started by `exec` (`site_hook.py`). The interpreter runs the command.
+    - `attach`, in a process that `exec` has started cold (`site_hook.py`). The interpreter runs the command.
     """
 
     def __init__(self) -> None:
@@ -140,6 +140,8 @@ class PythonProcess:
         self._configure(start)
         if kind == "module":
             frames.set_entry(target)
+        if start["is_exec"]:
+            sys.excepthook = sys.__excepthook__ = self._report_and_print
         atexit.register(self._at_exit)
         sys.orig_argv[:] = start["command"]
         request("begin_command", self._statements.flag_address)
@@ -154,6 +156,8 @@ class PythonProcess:
         except BaseException as error:  # noqa: BLE001  # a program that fails is an event
             self._failures.add_error(error)
             request("explain_end")
+            if start["is_exec"]:
+                sys.excepthook(type(error), error, error.__traceback__)
             sys.exit(1)
 
     def attach(self) -> None:
@@ -189,10 +193,7 @@ class PythonProcess:
 
         def on_error(kind: type[BaseException], error: BaseException, traceback: types.TracebackType | None) -> None:
             report_last_error()
-            if not isinstance(error, KeyboardInterrupt):
-                self._failures.add_background_error(error)
-            with _muted():  # the parent may read it from a pipe
-                self._print_error(kind, error, traceback)
+            self._report_and_print(kind, error, traceback)
 
         sys.excepthook = sys.__excepthook__ = on_error
         before(sys, "exit", process_end.report_cause_of_exit)  # no hook gets a `SystemExit`
@@ -200,6 +201,14 @@ class PythonProcess:
         atexit.register(self._at_exit)
         atexit.register(report_last_error)  # the program may have a hook of its own
         request("begin_command", self._statements.flag_address)
+
+    def _report_and_print(
+        self, kind: type[BaseException], error: BaseException, traceback: types.TracebackType | None
+    ) -> None:
+        if not isinstance(error, KeyboardInterrupt):
+            self._failures.add_background_error(error)
+        with _muted():  # the parent may read it from a pipe
+            self._print_error(kind, error, traceback)
 
     def _at_exit(self) -> None:
         self._inspect("exit")

@@ -9,6 +9,7 @@ itself.
 
 import gc
 import importlib
+import io
 import json
 import logging
 import os
@@ -78,7 +79,10 @@ def main() -> None:
     logging.getLogger().setLevel(logging.INFO)  # as for programs
     guest_coverage.start()
     start = request("start")
-    _Importer(source).import_shared(start["imports"], start["watched_variables"])
+    importer = _Importer(source)
+    importer.import_shared(start["imports"], start["watched_variables"])
+    if "torch.distributed.run" in sys.modules:
+        importer.watch.read_among(numeric_libraries.TORCHRUN_VARIABLES)  # this caches a slow search for all workers
     import_locks.restore()
     sys.stdout = sys.__stdout__
     sys.stderr = sys.__stderr__
@@ -86,8 +90,12 @@ def main() -> None:
     importlib.invalidate_caches()  # else a copy would list a directory only if that has changed since
     gc.collect()
     gc.freeze()
-    # The template never returns from this call. The rest runs in the first process of each peer.
+    # The template never returns from this call. The rest runs in each copy.
     start = enter_machine()
+    if start["is_exec"]:
+        if importer.watch.read_among(start["changed_variables"]):
+            os.execve(sys.executable, start["command"], start["env"])  # noqa: S606  # a cold start
+        _reopen_standard_streams()
     os.environ.update(start["env"])
     object_hashes.start_program()
     source.reseed(random.SystemRandom().getrandbits(64))
@@ -96,6 +104,18 @@ def main() -> None:
     gc.enable()
     _tag, kind, target, arguments = start["python"]  # a serialised `PythonStart`
     process.run(kind, target, arguments, start=start)
+
+
+def _reopen_standard_streams() -> None:
+    """Make Python forget what it knows about the template's streams. The new ones may be pipes, which cannot seek."""
+    for descriptor, name in enumerate(("stdin", "stdout", "stderr")):
+        old = getattr(sys, name)
+        raw = io.FileIO(descriptor, old.mode, closefd=False)
+        raw.name = old.name
+        buffer = raw if isinstance(old.buffer, io.FileIO) else type(old.buffer)(raw)
+        new = io.TextIOWrapper(buffer, old.encoding, old.errors, "\n", old.line_buffering, old.write_through)
+        vars(new)["mode"] = old.mode
+        vars(sys).update({name: new, f"__{name}__": new})
 
 
 class _Importer:
@@ -111,7 +131,7 @@ class _Importer:
 
     def __init__(self, source: randomness.SystemRandomness) -> None:
         # `platform.system()` is the same in all peers. Each use of the whole tuple reads `processor`.
-        self._watch = sharing.ImportWatch(((platform.uname(), ("node", "processor")),), source, _HARMLESS_UNDER_TRACER)
+        self.watch = sharing.ImportWatch(((platform.uname(), ("node", "processor")),), source, _HARMLESS_UNDER_TRACER)
         # `_give_up` is called in the middle of importing `_names[_index]`. It needs the environment
         # and the loaded modules from just before that import.
         self._environment_before = dict(os.environb)
@@ -126,7 +146,7 @@ class _Importer:
         This may return in another process.
         """
         signal.signal(CALL_GUEST, self._on_machine_specific_call)
-        with self._watch.watching(variables, self._give_up, watches_directory=False):
+        with self.watch.watching(variables, self._give_up, watches_directory=False):
             while names:
                 pipe_from_child, self._pipe_to_parent = os.pipe()
                 if not LIBC.fork():  # `os.fork` would run the hooks that modules have registered for real children
@@ -159,11 +179,11 @@ class _Importer:
 
     def _import_watched(self, name: str) -> None:
         request("watch_calls", True)
-        with self._watch.importing():
+        with self.watch.importing():
             try:
                 pkgutil.resolve_name(name)
             except BaseException:  # noqa: BLE001  # it may work in a peer, and must not have half run before
-                self._watch.use(_IMPORT_FAILED)
+                self.watch.use(_IMPORT_FAILED)
         request("watch_calls", False)
 
     def _on_machine_specific_call(self, _number: int, frame: FrameType | None) -> None:
@@ -172,7 +192,7 @@ class _Importer:
         is_in_import = any(outer.f_code.co_name == "resolve_name" for outer in stack)
         while resource := request("next_use"):
             if is_in_import:
-                self._watch.use(resource)
+                self.watch.use(resource)
 
     def _give_up(self, reason: str) -> NoReturn:
         """Abandon the current import: tell the parent how to continue without it, and exit.

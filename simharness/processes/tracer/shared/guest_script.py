@@ -60,8 +60,10 @@ def enter_machine() -> Any:
     request("ready")
     os.fork()
     start = request("start")
-    os.setsid()
     os.chdir(start["working_directory"])
+    if start["is_exec"]:  # it continues a process of the peer, see `warm_exec.py`
+        return start
+    os.setsid()
     # Reopen the standard streams, or all peers would share their file status flags.
     for descriptor in (0, 1, 2):
         reopened = os.open(f"/dev/fd/{descriptor}", os.O_WRONLY if descriptor else os.O_RDONLY)

@@ -22,6 +22,8 @@ from simharness.support.run_context.coverage_arc import Arc
 
 HOME: Final = "/peer"
 """The home directory of a peer, as its guests see it. By default it is also the working directory."""
+IMPLIED_OPTIONS: Final = ("-u", "-B")
+"""Interpreter options that we can ignore, because every peer's environment has the same effect."""
 
 
 class _Message(msgspec.Struct, array_like=True, tag=True, frozen=True):
@@ -73,6 +75,16 @@ class PythonStart(_Message, frozen=True):
     kind: Literal["module", "script", "code"]
     target: str
     arguments: tuple[str, ...]
+
+
+class PythonChild(_Message, frozen=True):
+    """A Python program that the command may start, and that can be a copy of the command's template."""
+
+    words: tuple[str, ...]
+    """The interpreter's arguments, after any `IMPLIED_OPTIONS`."""
+    start: PythonStart
+    watched_variables: tuple[str, ...]
+    """As in `Template`."""
 
 
 class SiteHook(_Message, frozen=True):
@@ -180,6 +192,7 @@ class Boot(_Message, frozen=True):
     records_inputs: bool = False
     """Whether `AskPaths` gets `Reply.inputs`."""
     sidecar: Sidecar | None = None
+    children: tuple[PythonChild, ...] = ()
 
 
 class Turn(_Message, frozen=True):

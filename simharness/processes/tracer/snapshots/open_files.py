@@ -299,7 +299,7 @@ class SavedFiles:
             table_size = max(table.files, default=-1) + 1
             descriptors = _padded_descriptors(table, table_size) + mapped_files[process]
             if descriptors:
-                _send_descriptors(process, descriptors)
+                send_descriptors(process, descriptors)
             map_files(process, table_size)
             if descriptors:
                 _close_all_except(process, list(table.files))
@@ -348,7 +348,7 @@ def _close_all_except(process: Process, sorted_numbers: list[int]) -> None:
             call_in(process.threads[0], "close_range", before + 1, after - 1, 0)
 
 
-def _send_descriptors(process: Process, descriptors: list[int]) -> None:
+def send_descriptors(process: Process, descriptors: list[int]) -> None:
     """Pass descriptors to a process that has none. They arrive as 0, 1, 2..., with close-on-exec.
 
     The receiving socket stays open above them, and the caller must close it.
