@@ -30,6 +30,7 @@ _HEAD_BYTES: Final = 1024
 _PATCHERS: Final = ("eventlet", "gevent")
 """Packages that monkey-patch sockets, threads and locks. A preloaded module would keep the originals."""
 _LAZY_IMPORTS: Final = {
+    "accelerate": ("torch._dynamo",),
     "django": (
         *("django.core.management", "django.db.migrations", "django.db.backends.base.base"),
         *("django.db.backends.base.operations", "django.db.backends.base.schema", "psycopg", "psycopg2"),
@@ -40,6 +41,7 @@ _LAZY_IMPORTS: Final = {
     "sqlalchemy": ("sqlalchemy.dialects.postgresql", "psycopg", "psycopg2"),
     "starlette": ("anyio._backends._asyncio",),
     "torch": ("torch._dynamo",),  # each optimizer imports it
+    "transformers": ("torch._dynamo",),
     "uvicorn": (
         *("uvicorn.lifespan.on", "uvicorn.loops.auto", "uvicorn.loops.asyncio"),
         *("uvicorn.protocols.http.auto", "uvicorn.protocols.websockets.auto"),

@@ -154,7 +154,10 @@ class PendingImports:
         """Unload a stale module and its pending importers. `variable` is only for the error message."""
         for module in self._dependents_of(stale, among=self._pending):
             del self._pending[module]
-            if str(namespace_of(module).get("__file__")).endswith(tuple(EXTENSION_SUFFIXES)):
+            is_extension = str(namespace_of(module).get("__file__")).endswith(tuple(EXTENSION_SUFFIXES))
+            if (
+                is_extension or module.partition(".")[0] == "torch"
+            ):  # its C code lets a module register things only once
                 self._refusals[module] = _explain_refusal(stale, variable, module)
             loaded = sys.modules.pop(module, None)
             package, _, attribute = module.rpartition(".")

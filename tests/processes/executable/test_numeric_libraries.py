@@ -64,3 +64,32 @@ def test_a_harmless_use_excuses_no_other(packages: Path, first_call: str, is_sha
     )
     code = "import sys; print('numpy._core.multiarray' in sys.modules); import numpy._core.multiarray"
     assert run({"a": python("-c", code)}).printed() == [str(is_shared)]
+
+
+@pytest.mark.parametrize(("variable", "printed"), [("OTHER", "True"), ("TQDM_DISABLE", "False")])
+def test_tqdm_depends_only_on_its_own_variables(packages: Path, variable: str, printed: str) -> None:
+    sources = {
+        "__init__.py": "from . import std",
+        "utils.py": "import os\ndef envwrap(): return [name for name, _ in os.environ.items() if 'TQDM_' in name]",
+        "std.py": "from . import utils\nNAMES = utils.envwrap()\nclass tqdm:\n    def __init__(self, disable): ...",
+    }
+    (packages / "tqdm").mkdir()
+    for name, text in sources.items():
+        (packages / "tqdm" / name).write_text(text)
+    code = f"""
+        import os, sys
+        print("tqdm" in sys.modules)
+        os.environ["{variable}"] = "1"
+        import tqdm
+        print("TQDM_NCOLS" in tqdm.std.NAMES, tqdm.utils.os is os)
+    """
+    assert run({"a": python("-c", dedent(code), env={"TQDM_NCOLS": "9"})}).printed() == [printed, "True True"]
+
+
+@needs(packages=("torch",))
+@pytest.mark.nightly
+def test_a_stale_module_of_torch_is_refused() -> None:
+    """Running it again would fail with an error that names no variable."""
+    code = "import os, torch; getattr(os, 'environ')['torchinductor_cache_dir'.upper()] = 'x'; import torch._dynamo"
+    [failure] = run({"a": python("-c", code)}).failures()
+    assert "Give TORCHINDUCTOR_CACHE_DIR its final value in `env`" in failure

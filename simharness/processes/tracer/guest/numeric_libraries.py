@@ -1,14 +1,17 @@
 """Let a template share torch and numpy, whose imports take seconds (see `template.py`).
 
 Both use the state of their machine on import. `HARMLESS_USES` lists each such use. Any other use,
-as another version may make, still keeps the library from being shared.
+as another version may make, still keeps the library from being shared. `NumericLibraries` handles
+the uses that are not harmless, including those of the packages that torch imports.
 
-Two of the uses seed a global random generator, so each copy of the template seeds it again. An
+Both also seed a global random generator, so each copy of the template seeds it again. An
 import that draws from such a generator, or seeds it on purpose, is not shared. It then runs in
 each peer, after the copy has got its seed.
 """
 
+import inspect
 import os
+import sys
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import partial
@@ -72,6 +75,8 @@ class NumericLibraries:
             self._after_shared_import(name, partial(self._watch_generator, generator))
         self._after_shared_import("sympy.core.symbol", self._defer_dummy_index)
         self._after_shared_import("torch._inductor.runtime.cache_dir_utils", self._skip_directory_probe)
+        self._after_shared_import("tqdm.utils", _hide_other_variables_from_tqdm)
+        self._after_shared_import("tqdm.std", _read_variables_of_tqdm)
 
     def has_used_generator(self) -> bool:
         """Return whether an import has drawn from a global generator, or seeded it."""
@@ -101,3 +106,17 @@ class NumericLibraries:
         if os.environ.get("TMPDIR") == _TEMPORARY_DIRECTORY:
             self._repairs.callback(setattr, module, "tempfile", module.tempfile)
             module.tempfile = SimpleNamespace(gettempdir=lambda: _TEMPORARY_DIRECTORY)
+
+
+def _hide_other_variables_from_tqdm(utils: Any) -> None:
+    """Keep tqdm, which torch imports if it is installed, from reading all variables to find its own."""
+    variables = vars(os.environ)["_data"].items()  # bypasses the watch; `_read_variables_of_tqdm` makes up for that
+    own = {os.fsdecode(name): os.fsdecode(value) for name, value in variables if name.startswith(b"TQDM_")}
+    utils.os = SimpleNamespace(environ=own)
+
+
+def _read_variables_of_tqdm(std: Any) -> None:
+    """Show the watch which variables tqdm depends on: one for each parameter of a progress bar."""
+    vars(sys.modules["tqdm.utils"])["os"] = os
+    for parameter in inspect.signature(std.tqdm.__init__).parameters:
+        os.environ.get(f"TQDM_{parameter.upper()}")
