@@ -16,10 +16,8 @@ import posixpath
 import signal
 from typing import Final
 
-import msgspec
-
 from simharness.processes.tracer.shared.installed import is_this_python
-from simharness.processes.tracer.shared.protocol import IMPLIED_OPTIONS, PythonChild, PythonStart
+from simharness.processes.tracer.shared.protocol import IMPLIED_OPTIONS, PythonChild, WarmExec
 from simharness.processes.tracer.threads import Thread, signal_bit
 
 STANDARD_STREAMS: Final = (0, 1, 2)
@@ -27,23 +25,6 @@ _STARTUP_PREFIXES: Final = ("PYTHON", "__PYVENV", "LD_", "GLIBC_", "MALLOC_", "L
 """Variables that Python and its C libraries read before a template watches its imports."""
 _MAY_BE_IGNORED: Final = sum(map(signal_bit, (signal.SIGPIPE, signal.SIGXFSZ, 32, 33)))
 """Python ignores the first two signals anyway. glibc reserves the others, and ignores them in `posix_spawn`."""
-
-
-class WarmExec(msgspec.Struct, frozen=True):
-    """What an `execve` has asked for. These fields replace those of the peer in the answer to the request `start`."""
-
-    command: list[str]
-    env: dict[str, str]
-    python: PythonStart
-    changed_variables: list[str]
-    """The variables that the template lacks, or that the program may change."""
-
-    def process_files(self) -> dict[str, str]:
-        """Return the files of `/proc/PID` in which the kernel would describe the template."""
-        return {
-            "cmdline": "".join(f"{word}\0" for word in self.command),
-            "environ": "".join(f"{name}={value}\0" for name, value in self.env.items()),
-        }
 
 
 def describe(thread: Thread, path: str) -> WarmExec | None:

@@ -87,6 +87,23 @@ class PythonChild(_Message, frozen=True):
     """As in `Template`."""
 
 
+class WarmExec(msgspec.Struct, frozen=True):
+    """What the `execve` of a `PythonChild` has asked for. The copy gets these fields in place of those of `Boot`."""
+
+    command: list[str]
+    env: dict[str, str]
+    python: PythonStart
+    changed_variables: list[str]
+    """The variables that the template lacks, or that the program may change."""
+
+    def process_files(self) -> dict[str, str]:
+        """Return the files of `/proc/PID` in which the kernel would describe the template."""
+        return {
+            "cmdline": "".join(f"{word}\0" for word in self.command),
+            "environ": "".join(f"{name}={value}\0" for name, value in self.env.items()),
+        }
+
+
 class SiteHook(_Message, frozen=True):
     """The `.pth` files that a peer sees in a real directory, each with its name and its text."""
 
