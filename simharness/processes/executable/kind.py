@@ -147,6 +147,7 @@ def _build_boot_request(context: HostContext, words: Sequence[str], image: Image
         volume_image=volume_settings.image_of_volumes(all_configs) if volumes else None,
         template=command.template_for(program, config, python),
         python=python,
+        children=tuple(command.children_of(python, config)) if python else (),
         directory=command.directory_of(config),
         peer=name,
         peers=peers,

@@ -9,6 +9,7 @@ itself.
 
 import gc
 import importlib
+import io
 import json
 import logging
 import os
@@ -24,7 +25,13 @@ from typing import Final, NoReturn
 
 from simharness.processes.guest import object_hashes, randomness, sharing
 from simharness.processes.shared import frames
-from simharness.processes.tracer.guest import guest_coverage, guest_random, import_locks, lock_holders
+from simharness.processes.tracer.guest import (
+    guest_coverage,
+    guest_random,
+    import_locks,
+    lock_holders,
+    numeric_libraries,
+)
 from simharness.processes.tracer.guest.process import PythonProcess
 from simharness.processes.tracer.shared.guest_script import CALL_GUEST, LIBC, enter_machine, request
 
@@ -35,6 +42,8 @@ _HARMLESS_UNDER_TRACER: Final = (
     "ctypes.util._findSoname_ldconfig",  # `find_library` runs a program that describes installed files, which all peers have
     "platform._syscmd_file",  # so does `platform.architecture`
     "pydantic.plugin._schema_validator.create_schema_validator",  # the first call seeds the hash tables of `pydantic_core`
+    ("posixpath.realpath", "the file /tmp"),  # asks whether it is a link, for packages that are installed below it
+    *numeric_libraries.HARMLESS_USES,
 )
 
 
@@ -44,8 +53,19 @@ class _MachineRandomness(randomness.SystemRandomness):
     A source in this process would give all its forked workers the same numbers.
     """
 
+    def __init__(self) -> None:
+        super().__init__()
+        self._libraries = numeric_libraries.NumericLibraries()
+
     def urandom(self, size: int) -> bytes:
         return os.urandom(size)
+
+    def has_used_generator(self) -> bool:
+        return super().has_used_generator() or self._libraries.has_used_generator()
+
+    def reseed(self, seed: int) -> None:
+        super().reseed(seed)
+        self._libraries.start_copy()
 
 
 def main() -> None:
@@ -59,7 +79,10 @@ def main() -> None:
     logging.getLogger().setLevel(logging.INFO)  # as for programs
     guest_coverage.start()
     start = request("start")
-    _Importer(source).import_shared(start["imports"], start["watched_variables"])
+    importer = _Importer(source)
+    importer.import_shared(start["imports"], start["watched_variables"])
+    if "torch.distributed.run" in sys.modules:
+        importer.watch.read_among(numeric_libraries.TORCHRUN_VARIABLES)  # this caches a slow search for all workers
     import_locks.restore()
     sys.stdout = sys.__stdout__
     sys.stderr = sys.__stderr__
@@ -67,8 +90,12 @@ def main() -> None:
     importlib.invalidate_caches()  # else a copy would list a directory only if that has changed since
     gc.collect()
     gc.freeze()
-    # The template never returns from this call. The rest runs in the first process of each peer.
+    # The template never returns from this call. The rest runs in each copy.
     start = enter_machine()
+    if start["is_exec"]:
+        if importer.watch.read_among(start["changed_variables"]):
+            os.execve(sys.executable, start["command"], start["env"])  # noqa: S606  # a cold start
+        _reopen_standard_streams()
     os.environ.update(start["env"])
     object_hashes.start_program()
     source.reseed(random.SystemRandom().getrandbits(64))
@@ -77,6 +104,18 @@ def main() -> None:
     gc.enable()
     _tag, kind, target, arguments = start["python"]  # a serialised `PythonStart`
     process.run(kind, target, arguments, start=start)
+
+
+def _reopen_standard_streams() -> None:
+    """Make Python forget what it knows about the template's streams. The new ones may be pipes, which cannot seek."""
+    for descriptor, name in enumerate(("stdin", "stdout", "stderr")):
+        old = getattr(sys, name)
+        raw = io.FileIO(descriptor, old.mode, closefd=False)
+        raw.name = old.name
+        buffer = raw if isinstance(old.buffer, io.FileIO) else type(old.buffer)(raw)
+        new = io.TextIOWrapper(buffer, old.encoding, old.errors, "\n", old.line_buffering, old.write_through)
+        vars(new)["mode"] = old.mode
+        vars(sys).update({name: new, f"__{name}__": new})
 
 
 class _Importer:
@@ -92,7 +131,7 @@ class _Importer:
 
     def __init__(self, source: randomness.SystemRandomness) -> None:
         # `platform.system()` is the same in all peers. Each use of the whole tuple reads `processor`.
-        self._watch = sharing.ImportWatch(((platform.uname(), ("node", "processor")),), source, _HARMLESS_UNDER_TRACER)
+        self.watch = sharing.ImportWatch(((platform.uname(), ("node", "processor")),), source, _HARMLESS_UNDER_TRACER)
         # `_give_up` is called in the middle of importing `_names[_index]`. It needs the environment
         # and the loaded modules from just before that import.
         self._environment_before = dict(os.environb)
@@ -107,7 +146,7 @@ class _Importer:
         This may return in another process.
         """
         signal.signal(CALL_GUEST, self._on_machine_specific_call)
-        with self._watch.watching(variables, self._give_up, watches_directory=False):
+        with self.watch.watching(variables, self._give_up, watches_directory=False):
             while names:
                 pipe_from_child, self._pipe_to_parent = os.pipe()
                 if not LIBC.fork():  # `os.fork` would run the hooks that modules have registered for real children
@@ -140,17 +179,20 @@ class _Importer:
 
     def _import_watched(self, name: str) -> None:
         request("watch_calls", True)
-        with self._watch.importing():
+        with self.watch.importing():
             try:
                 pkgutil.resolve_name(name)
             except BaseException:  # noqa: BLE001  # it may work in a peer, and must not have half run before
-                self._watch.use(_IMPORT_FAILED)
+                self.watch.use(_IMPORT_FAILED)
         request("watch_calls", False)
 
     def _on_machine_specific_call(self, _number: int, frame: FrameType | None) -> None:
         # Calls outside of an import are those of the watch itself.
-        if frame is not None and any(outer.f_code.co_name == "resolve_name" for outer in frames.frames_of(frame)):
-            self._watch.use(request("last_use"))
+        stack = [] if frame is None else frames.frames_of(frame)
+        is_in_import = any(outer.f_code.co_name == "resolve_name" for outer in stack)
+        while resource := request("next_use"):
+            if is_in_import:
+                self.watch.use(resource)
 
     def _give_up(self, reason: str) -> NoReturn:
         """Abandon the current import: tell the parent how to continue without it, and exit.

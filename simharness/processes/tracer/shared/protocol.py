@@ -22,6 +22,8 @@ from simharness.support.run_context.coverage_arc import Arc
 
 HOME: Final = "/peer"
 """The home directory of a peer, as its guests see it. By default it is also the working directory."""
+IMPLIED_OPTIONS: Final = ("-u", "-B")
+"""Interpreter options that we can ignore, because every peer's environment has the same effect."""
 
 
 class _Message(msgspec.Struct, array_like=True, tag=True, frozen=True):
@@ -73,6 +75,33 @@ class PythonStart(_Message, frozen=True):
     kind: Literal["module", "script", "code"]
     target: str
     arguments: tuple[str, ...]
+
+
+class PythonChild(_Message, frozen=True):
+    """A Python program that the command may start, and that can be a copy of the command's template."""
+
+    words: tuple[str, ...]
+    """The interpreter's arguments, after any `IMPLIED_OPTIONS`."""
+    start: PythonStart
+    watched_variables: tuple[str, ...]
+    """As in `Template`."""
+
+
+class WarmExec(msgspec.Struct, frozen=True):
+    """What the `execve` of a `PythonChild` has asked for. The copy gets these fields in place of those of `Boot`."""
+
+    command: list[str]
+    env: dict[str, str]
+    python: PythonStart
+    changed_variables: list[str]
+    """The variables that the template lacks, or that the program may change."""
+
+    def process_files(self) -> dict[str, str]:
+        """Return the files of `/proc/PID` in which the kernel would describe the template."""
+        return {
+            "cmdline": "".join(f"{word}\0" for word in self.command),
+            "environ": "".join(f"{name}={value}\0" for name, value in self.env.items()),
+        }
 
 
 class SiteHook(_Message, frozen=True):
@@ -186,6 +215,7 @@ class Boot(_Message, frozen=True):
     volume_disk: int = 0
     volume_image: Image | None = None
     """The number and the image of the disk that stores all volumes of the run. Only a peer with `volumes` has them."""
+    children: tuple[PythonChild, ...] = ()
 
 
 class Turn(_Message, frozen=True):
