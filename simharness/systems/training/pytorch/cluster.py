@@ -93,20 +93,20 @@ class Cluster:
 
     def _service(self, project: Path, *, faults: bool) -> sim.Service:
         job = self._job
+        imports = leading_imports(job.parsed_command(), project)
         own_disk: dict[str, Any] = {"files": {self._checkpoints: ""}} if self._machines == 1 else {}
         return sim.service(
             self._launcher_command,
             replicas=self._machines,
-            ready=protocol.LAUNCHER_WAITS,
             restart="always",
             faults=faults,
             power_loss=True,
             env=job.environment(),
             volumes=self._volumes,
             writable=list(job.writable),
-            preload=[f"{_GUEST}.simulated_rank", *leading_imports(job.parsed_command(), project)],
+            preload=[f"{_GUEST}.simulated_rank", *dict.fromkeys(imported.module for imported in imports)],
             # These only say that a worker has ended, or that the scheduler has stopped the launch.
-            tolerate=["ChildFailedError", "SignalException"],
+            tolerate=["ChildFailedError", "SignalException", "exit signal 15"],
             **own_disk,
         )
 
@@ -122,7 +122,7 @@ class Cluster:
             resume=() if callable(resume) else words_of(resume, "resume"),
             resume_function=f"{resume.__module__}:{resume.__name__}" if callable(resume) else None,
         )
-        return ["python", "-m", f"{_GUEST}.launcher", msgspec.json.encode(launch).decode()]
+        return ["python", "-m", f"{_GUEST}.launcher", msgspec.json.encode(launch).decode(), "-m", f"{_GUEST}.simulated_rank"]
 
     def _run_reference(self, world: sim.World) -> Logs:
         """Make and judge the uninterrupted run, and leave an empty checkpoint directory."""
@@ -146,7 +146,6 @@ class Cluster:
                 "the finished job starts again at step 1, so it does not resume from its checkpoint directory. "
                 "If it needs arguments to resume, give them as `resume`"
             )
-        world.kill(_REFERENCE)
         if self._machines > 1:
             for entry in sorted(Path(self._checkpoints).iterdir()):
                 shutil.rmtree(entry) if entry.is_dir() and not entry.is_symlink() else entry.unlink()
@@ -179,7 +178,7 @@ class Cluster:
             if launched and finished.issuperset(launched.values()):
                 return
             latest = {event["peer"]: event["token"] for event in world.events(protocol.LAUNCHER_WAITS)}
-            waiting = [name for name in machines if latest[name] not in (launched.get(name), *finished)]
+            waiting = [name for name in machines if latest.get(name) not in (None, launched.get(name), *finished)]
             failed = [name for name in waiting if launched.get(name) not in finished]
             is_job_alive = machines[0] not in waiting and finished.isdisjoint(launched.values())
             if len(waiting) == len(machines) or (failed and self._is_elastic and is_job_alive):

@@ -16,6 +16,8 @@ from simharness.systems.training.pytorch.records import Command
 ORDERS: Final = "/orders"
 """The volume with a file for each machine."""
 POLL_SECONDS: Final = 0.5
+LAUNCH_VARIABLE: Final = "SIMHARNESS_LAUNCH"
+"""Passes the `Launch` on to the workers. They start warm only if their arguments are known in advance."""
 
 LAUNCHER_WAITS: Final = "TrainLauncherWaits"
 LAUNCHER_FINISHED: Final = "TrainLauncherFinished"

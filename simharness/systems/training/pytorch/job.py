@@ -14,7 +14,7 @@ from typing import Any, Final
 from simharness.support.errors import ArgumentError
 from simharness.support.project import is_library_file
 from simharness.support.safe_repr import shown
-from simharness.systems.training.pytorch.records import Command
+from simharness.systems.training.pytorch.records import Command, Import
 
 Arguments = str | Sequence[str]
 """Command-line arguments, as a string that is split like a shell's, or as a list of words."""
@@ -175,7 +175,7 @@ def project_of(job: Job, test_file: str) -> Path:
     return project
 
 
-def leading_imports(command: Command, project: Path) -> tuple[str, ...]:
+def leading_imports(command: Command, project: Path) -> tuple[Import, ...]:
     """Return the libraries that the script imports before any code of the project runs.
 
     They can be imported once for many starts. A later import cannot: the code before it may set
@@ -187,24 +187,23 @@ def leading_imports(command: Command, project: Path) -> tuple[str, ...]:
     except (OSError, SyntaxError, ValueError):  # the first start reports that
         return ()
     search_path = [str(project if command.is_module else path.parent), *sys.path]
-    names = []
-    for name in _names_until_code(statements):
-        package = name.partition(".")[0]
+    imports = []
+    for imported in _imports_until_code(statements):
+        package = imported.module.partition(".")[0]
         spec = PathFinder.find_spec(package, search_path)
         if not (package in sys.stdlib_module_names or (spec and is_library_file(spec.origin or ""))):
             break
-        names.append(name)
-    return tuple(names)
+        imports.append(imported)
+    return tuple(imports)
 
 
-def _names_until_code(statements: Sequence[ast.stmt]) -> Iterator[str]:
+def _imports_until_code(statements: Sequence[ast.stmt]) -> Iterator[Import]:
     for statement in statements:
         match statement:
             case ast.Import(names=aliases):
-                yield from (alias.name for alias in aliases)
+                yield from (Import(alias.name, ()) for alias in aliases)
             case ast.ImportFrom(module=str(module), names=aliases, level=0):
-                # The names count too, since a package such as transformers loads each on first use.
-                yield from (module if alias.name == "*" else f"{module}.{alias.name}" for alias in aliases)
+                yield Import(module, tuple(alias.name for alias in aliases))
             case ast.Expr(value=ast.Constant()):  # a docstring
                 pass
             case _:

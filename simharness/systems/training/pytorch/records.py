@@ -20,6 +20,13 @@ class Command(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, arguments=(*self.arguments, *further))
 
 
+class Import(msgspec.Struct, frozen=True):
+    """An import statement. The names matter, because a package such as transformers loads each on first use."""
+
+    module: str
+    names: tuple[str, ...]
+
+
 class Epoch(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """One iteration over a `DataLoader`. It is reported at its first batch, and again at its last."""
 

@@ -15,14 +15,14 @@ from torch.distributed import run as torchrun
 from simharness.systems.training.pytorch import cluster_protocol as protocol
 from simharness.systems.training.pytorch.job import restart_arguments
 
-_RANK_MODULE: Final = "simharness.systems.training.pytorch.guest.simulated_rank"
 _PORT: Final = 29400
 _MAX_RESTARTS: Final = 10
 
 
 def main() -> None:
     """Run one launch. The machine's restart policy then starts the next launcher."""
-    launch = msgspec.json.decode(sys.argv[1], type=protocol.Launch)
+    _, launch_json, *worker_arguments = sys.argv
+    launch = msgspec.json.decode(launch_json, type=protocol.Launch)
     order = Path(protocol.ORDERS, os.environ["PEER"])
     token = protocol.new_token()
 
@@ -40,8 +40,8 @@ def main() -> None:
 
     resume = launch.resume if launch.resume_function is None else pkgutil.resolve_name(launch.resume_function)
     command = launch.command.with_arguments(restart_arguments(resume, Path(launch.checkpoints).absolute()))
-    rank_arguments = [msgspec.json.encode(command).decode(), launch.working_directory]
-    torchrun.main([*_torchrun_options(launch), "-m", _RANK_MODULE, *rank_arguments])
+    os.environ[protocol.LAUNCH_VARIABLE] = msgspec.json.encode(msgspec.structs.replace(launch, command=command)).decode()
+    torchrun.main([*_torchrun_options(launch), *worker_arguments])
     protocol.emit(protocol.LAUNCHER_FINISHED, token=token)
 
 

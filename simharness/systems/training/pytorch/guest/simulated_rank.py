@@ -1,7 +1,6 @@
 """A worker of `torchrun` in the simulator: run the script under the probe, and emit its records as events."""
 
 import os
-import sys
 import time
 from functools import partial
 from pathlib import Path
@@ -12,17 +11,17 @@ import msgspec
 from simharness.systems.training.pytorch import cluster_protocol as protocol
 from simharness.systems.training.pytorch.guest.probe import Probe
 from simharness.systems.training.pytorch.guest.script import run_script
-from simharness.systems.training.pytorch.records import Command, Epoch, Step
+from simharness.systems.training.pytorch.records import Epoch, Step
 
 _STEP_SECONDS: Final = 0.5
 """Computing takes no virtual time. Without this, the job would be over before most faults strike."""
 
 
 def main() -> None:
-    """Take the command as JSON, and the working directory."""
-    command = msgspec.json.decode(sys.argv[1], type=Command)
+    """Run the command that the launcher has chosen."""
+    launch = msgspec.json.decode(os.environ[protocol.LAUNCH_VARIABLE], type=protocol.Launch)
     project = Path.cwd()
-    os.chdir(sys.argv[2])
+    os.chdir(launch.working_directory)
     rank = int(os.environ["RANK"])
     process = protocol.new_token()
 
@@ -30,7 +29,7 @@ def main() -> None:
         protocol.emit(protocol.RECORD, rank=rank, process=process, record=msgspec.json.encode(record).decode())
 
     Probe(report, partial(time.sleep, _STEP_SECONDS), is_frozen=False).install()
-    run_script(command, project)
+    run_script(launch.command, project)
 
 
 if __name__ == "__main__":

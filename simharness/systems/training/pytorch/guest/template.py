@@ -2,7 +2,6 @@
 
 import gc
 import os
-import pkgutil
 import socket
 import sys
 from contextlib import suppress
@@ -12,6 +11,7 @@ import msgspec
 import torch._dynamo  # noqa: F401  # each optimizer imports it late, and it takes as long as torch
 
 from simharness.systems.training.pytorch.guest.forked_rank import run_rank
+from simharness.systems.training.pytorch.records import Import
 from simharness.systems.training.pytorch.runner.requests import MAX_MESSAGE_BYTES, AddTemplate, StartRank
 
 
@@ -46,10 +46,10 @@ def serve(channel: socket.socket) -> NoReturn:
             channel.send(b"%d" % (ended.si_status if ended.si_code == os.CLD_EXITED else -ended.si_status))
 
 
-def _import_all(names: tuple[str, ...]) -> None:
+def _import_all(imports: tuple[Import, ...]) -> None:
     with suppress(Exception):  # the script repeats the import, and fails with its own traceback
-        for name in names:
-            pkgutil.resolve_name(name)
+        for imported in imports:
+            __import__(imported.module, fromlist=imported.names)
 
 
 if __name__ == "__main__":

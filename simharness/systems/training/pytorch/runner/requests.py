@@ -4,7 +4,7 @@ from typing import Final
 
 import msgspec
 
-from simharness.systems.training.pytorch.records import Command
+from simharness.systems.training.pytorch.records import Command, Import
 
 MAX_MESSAGE_BYTES: Final = 1 << 17
 
@@ -13,7 +13,7 @@ class AddTemplate(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """Fork another template, which sets `env` and then imports. It comes with the new template's channel."""
 
     env: dict[str, str]
-    imports: tuple[str, ...]
+    imports: tuple[Import, ...]
 
 
 class StartRank(msgspec.Struct, frozen=True, kw_only=True, tag=True):

@@ -23,6 +23,7 @@ import msgspec
 
 from simharness.support.child_process import ChildProcess
 from simharness.support.errors import OutsideError
+from simharness.systems.training.pytorch.records import Import
 from simharness.systems.training.pytorch.runner.requests import MAX_MESSAGE_BYTES, AddTemplate, StartRank
 
 _MODULE: Final = "simharness.systems.training.pytorch.guest.template"
@@ -76,7 +77,7 @@ class Templates:
         self._resources = ExitStack()
         atexit.register(self.close)
 
-    def get(self, env: Mapping[str, str], project: Path, rank_env: dict[str, str], imports: tuple[str, ...]) -> Template:
+    def get(self, env: Mapping[str, str], project: Path, rank_env: dict[str, str], imports: tuple[Import, ...]) -> Template:
         """Return the template that has imported torch under `env`, and then `imports` under `rank_env`."""
         # pytest changes one of its variables for each test.
         root_env = {name: value for name, value in {**os.environ, **env}.items() if name != "PYTEST_CURRENT_TEST"}
