@@ -20,8 +20,19 @@ Example:
     >>> TestTraining = pytorch.properties(JOB)  # doctest: +SKIP
 """
 
-from simharness.systems.training.pytorch.cluster import Cluster
-from simharness.systems.training.pytorch.job import Job
-from simharness.systems.training.pytorch.suite import properties
+from simharness.support import public_names as _public_names
 
-__all__ = ["Cluster", "Job", "properties"]
+TYPE_CHECKING = False  # as in `typing`, which is slow to import
+if TYPE_CHECKING:
+    from simharness.systems.training.pytorch.cluster import Cluster as Cluster
+    from simharness.systems.training.pytorch.job import Job as Job
+    from simharness.systems.training.pytorch.suite import properties as properties
+else:  # each rank imports this package, and must not pay for pytest and Hypothesis
+
+    def __getattr__(name: str) -> object:
+        """Import a public name."""
+        return _public_names.import_name(__name__, name)
+
+    def __dir__() -> list[str]:
+        """Return the public names."""
+        return __getattr__("__all__")

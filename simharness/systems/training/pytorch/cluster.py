@@ -37,6 +37,11 @@ _EMPTY_DIRECTORY: Final = "/checkpoints"
 """The working directory of a job whose `checkpoints` is `"."`."""
 _TIMEOUT_SECONDS: Final = 600
 _MAX_LAUNCHES: Final = 10
+_FAULT_OPTIONS: Final[dict[str, Any]] = {
+    "services": _NODE,
+    "linger_seconds": 0,  # the job has ended by then
+    "outage_seconds": 10,  # gloo polls while it waits, so each virtual second costs CPU time
+}
 _CLAIMS: Final = {
     "train_replicas_identical": gradients.check_replicas,
     "train_sample_accounting": samples.check_sample_accounting,
@@ -157,10 +162,10 @@ class Cluster:
         Args:
             world: The argument of the test function.
             kinds: The fault kinds. By default `sim.fault.Restart`, and with several machines `sim.fault.Partition`.
-            options: Further arguments of `World.faults`.
+            options: Further arguments of `World.faults`, such as `outage_seconds`, which is 10 by default.
         """
         default_kinds = (sim.fault.Restart, sim.fault.Partition) if self._machines > 1 else (sim.fault.Restart,)
-        with world.faults(*(kinds or default_kinds), **{"services": _NODE, "linger_seconds": 0, **options}):
+        with world.faults(*(kinds or default_kinds), **{**_FAULT_OPTIONS, **options}):
             self._schedule(world, _NODE)
         attempts = self._attempts(world, _NODE)
         if len(attempts) == 1:
