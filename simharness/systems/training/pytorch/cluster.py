@@ -60,7 +60,8 @@ class Cluster:
         job: The training script. It needs `checkpoints`. If `resume` is a function, it must be a top-level one.
         machines: The number of machines. It must divide the number of ranks.
         elastic: If False, the scheduler restarts all machines' `torchrun` when one fails. If True, `torchrun` uses
-            the c10d rendezvous and must take a restarted machine back by itself, unless that machine hosts the rendezvous.
+            the c10d rendezvous and must take a restarted machine back by itself, unless that machine hosts the
+            rendezvous, or is lost before the job trains.
         without: The names of claims about the uninterrupted run to leave out, such as `"train_sample_accounting"`.
 
     Attributes:
@@ -176,8 +177,9 @@ class Cluster:
     def _schedule(self, world: sim.World, service: str) -> None:
         """Launch the job until it has finished on all machines."""
         machines = self.system.peers(service)
-        launched: dict[str, str] = {}
+        launched: dict[str, str] = {}  # the token of each machine's latest launch
         launches = 0
+        records_at_launch = 0
         while True:
             finished = {event["token"] for event in world.events(protocol.LAUNCHER_FINISHED)}
             if launched and finished.issuperset(launched.values()):
@@ -185,11 +187,15 @@ class Cluster:
             latest = {event["peer"]: event["token"] for event in world.events(protocol.LAUNCHER_WAITS)}
             waiting = [name for name in machines if latest.get(name) not in (None, launched.get(name), *finished)]
             failed = [name for name in waiting if launched.get(name) not in finished]
-            is_job_alive = machines[0] not in waiting and finished.isdisjoint(launched.values())
-            if len(waiting) == len(machines) or (failed and self._is_elastic and is_job_alive):
+            records = len(world.events(protocol.RECORD)) if waiting else records_at_launch
+            # torchrun does not promise to survive the loss of its rendezvous host, or a loss during a rendezvous.
+            is_training = records > records_at_launch and finished.isdisjoint(launched.values())
+            can_rejoin = self._is_elastic and is_training and machines[0] not in waiting
+            if len(waiting) == len(machines) or (failed and can_rejoin):
                 launches += 1
                 if launches > _MAX_LAUNCHES:
                     raise ClaimFailedError(f"the job does not finish in {_MAX_LAUNCHES} launches")
+                records_at_launch = records
                 launched |= {name: latest[name] for name in waiting}
                 _write_orders(launched)
             elif failed:

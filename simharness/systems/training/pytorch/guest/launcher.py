@@ -17,6 +17,7 @@ from simharness.systems.training.pytorch.job import restart_arguments
 
 _PORT: Final = 29400
 _MAX_RESTARTS: Final = 10
+_GRACE_SECONDS: Final = 3
 
 
 def main() -> None:
@@ -33,6 +34,8 @@ def main() -> None:
     def stop_when_ordered() -> None:
         wait_until(is_ordered=False)
         os.kill(os.getpid(), signal.SIGTERM)
+        time.sleep(_GRACE_SECONDS)  # `torchrun` does not notice the signal while it waits for its store
+        os._exit(0)
 
     protocol.emit(protocol.LAUNCHER_WAITS, token=token)
     wait_until(is_ordered=True)
