@@ -15,6 +15,7 @@ NIGHTLY = (
     "docs/tutorials/django.md",
     "docs/tutorials/flaky.md",
     "docs/tutorials/membership.md",
+    "docs/tutorials/pytorch.md",
     "docs/tutorials/race.md",
     "docs/tutorials/replicated_store.md",
 )

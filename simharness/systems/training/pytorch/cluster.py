@@ -10,7 +10,6 @@ import sys
 import time
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from itertools import zip_longest
 from pathlib import Path, PurePath
 from typing import TYPE_CHECKING, Any, Final
 
@@ -128,7 +127,14 @@ class Cluster:
             resume=() if callable(resume) else words_of(resume, "resume"),
             resume_function=f"{resume.__module__}:{resume.__name__}" if callable(resume) else None,
         )
-        return ["python", "-m", f"{_GUEST}.launcher", msgspec.json.encode(launch).decode(), "-m", f"{_GUEST}.simulated_rank"]
+        return [
+            "python",
+            "-m",
+            f"{_GUEST}.launcher",
+            msgspec.json.encode(launch).decode(),
+            "-m",
+            f"{_GUEST}.simulated_rank",
+        ]
 
     def _run_reference(self, world: sim.World) -> Logs:
         """Make and judge the uninterrupted run, and leave an empty checkpoint directory."""
@@ -203,14 +209,18 @@ class Cluster:
             time.sleep(protocol.POLL_SECONDS)
 
     def _attempts(self, world: sim.World, service: str) -> list[Logs]:
-        """Return the logs of each rank's first process, of its second, and so on. Some of them may be empty."""
-        logs_by_rank: list[dict[str, RankLog]] = [{} for _ in range(self._job.ranks)]
+        """Return the logs of each attempt. A new attempt begins with the second process of a rank."""
+        attempts: list[dict[int, RankLog]] = [{}]
+        by_process: dict[str, RankLog] = {}
         for event in world.events(protocol.RECORD):
-            if event["peer"] in self.system.peers(service):
-                log = logs_by_rank[event["rank"]].setdefault(event["process"], RankLog())
-                log.add(msgspec.json.decode(event["record"], type=Epoch | Step))
-        rounds = zip_longest(*([*logs.values()] or [RankLog()] for logs in logs_by_rank), fillvalue=RankLog())
-        return [list(logs) for logs in rounds]
+            if event["peer"] not in self.system.peers(service):
+                continue
+            if event["process"] not in by_process:
+                if event["rank"] in attempts[-1]:
+                    attempts.append({})
+                by_process[event["process"]] = attempts[-1][event["rank"]] = RankLog()
+            by_process[event["process"]].add(msgspec.json.decode(event["record"], type=Epoch | Step))
+        return [[logs.get(rank, RankLog()) for rank in range(self._job.ranks)] for logs in attempts]
 
 
 def _write_orders(tokens: dict[str, str]) -> None:
@@ -228,4 +238,6 @@ def _check_arguments(job: object, machines: object, without: object) -> None:
     if not isinstance(without, list | tuple | set) or any(name not in _CLAIMS for name in without):
         raise ArgumentError("pytorch.Cluster(without)", f"must be a list of these names: {', '.join(_CLAIMS)}")
     if callable(job.resume) and not getattr(job.resume, "__qualname__", "").isidentifier():
-        raise ArgumentError("Job.resume", "must be a function at the top level of a module, so that a simulated machine can import it")
+        raise ArgumentError(
+            "Job.resume", "must be a function at the top level of a module, so that a simulated machine can import it"
+        )

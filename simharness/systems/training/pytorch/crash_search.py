@@ -11,6 +11,7 @@ seen stays a failure.
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from itertools import pairwise
 from random import Random
 from typing import Final, NamedTuple
 
@@ -94,7 +95,9 @@ class Examples:
     def _compare(self, example: Example, attempts: Sequence[Attempt]) -> list[int | None]:
         uninterrupted = self._references.with_checkpoints().logs
         if attempts[-1].error:
-            raise ClaimFailedError(f"the job does not finish: {attempts[-1].error}\n{quote_output(attempts[-1])}".rstrip())
+            raise ClaimFailedError(
+                f"the job does not finish: {attempts[-1].error}\n{quote_output(attempts[-1])}".rstrip()
+            )
         ranks = example[0].restart_ranks
         if ranks is not None and len(attempts) > 1:
             return [0, check_resumes_resized(attempts[-1].logs, uninterrupted, self._references.resized(ranks))]
@@ -102,14 +105,21 @@ class Examples:
 
     def _check_rollbacks(self, example: Example, attempts: Sequence[Attempt], skips: Sequence[int | None]) -> None:
         """Check that no attempt goes back behind a checkpoint that the job is known to have had."""
-        for earlier, later in zip(skips, skips[1:], strict=False):
+        for earlier, later in pairwise(skips):
             if earlier is not None and later is not None and later < earlier:
-                raise ClaimFailedError(f"the job goes back to step {later + 1}, although it has resumed at step {earlier + 1} before")
+                raise ClaimFailedError(
+                    f"the job goes back to step {later + 1}, although it has resumed at step {earlier + 1} before"
+                )
 
         steps_before = example[0].position.steps
         changes = [point.change for points in attempts[0].points for point in points if point.change]
         # An asynchronous save may be complete at an earlier crash and incomplete at a later one.
-        if steps_before == 0 or len(skips) == 1 or skips[1] is None or any(change.is_in_background for change in changes):
+        if (
+            steps_before == 0
+            or len(skips) == 1
+            or skips[1] is None
+            or any(change.is_in_background for change in changes)
+        ):
             return
         earlier_crash = self.result_of((Crash(position=Position(steps_before - 1)),))
         saved = earlier_crash.skips[-1]

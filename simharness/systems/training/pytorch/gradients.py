@@ -15,6 +15,10 @@ _MIN_TOLERANCE: Final = 1e-4
 """Relative to the norm of the gradient. Rounding in float32 stays about a hundred times below this."""
 _EPSILONS_OF_TOLERANCE: Final = 4
 """For half precision, in which a single rounding exceeds `_MIN_TOLERANCE`."""
+_OTHER_SAMPLES: Final = (
+    "also other samples. Either `one_worker` changes the global batch, or the order of the samples "
+    "depends on the number of ranks, or the sampler pads the epoch"
+)
 
 
 def global_steps(logs: Logs) -> list[GlobalStep]:
@@ -30,7 +34,9 @@ def check_replicas(logs: Logs) -> None:
                 raise ClaimFailedError(f"step {number}, rank {rank}: the weights before it differ from those of rank 0")
             if step.weights_after != steps[0].weights_after:
                 cause = _why_updates_differ(step, steps[0])
-                raise ClaimFailedError(f"step {number}, rank {rank}: the weights after it differ from those of rank 0{cause}")
+                raise ClaimFailedError(
+                    f"step {number}, rank {rank}: the weights after it differ from those of rank 0{cause}"
+                )
     counts = [len(log.steps) for log in logs]
     for rank, count in enumerate(counts):
         if count != counts[0]:
@@ -103,6 +109,8 @@ def why_not_comparable(step: GlobalStep, reference: GlobalStep) -> str | None:
         return "the weights differ too. Seed the model the same way for each number of ranks"
     if any(own.has_batch_norm for own in both):
         return "BatchNorm normalises with the batch of each rank, which is unlike one worker by design"
+    if sorted(indices_of(step)) != sorted(indices_of(reference)) and _contents(step):
+        return _OTHER_SAMPLES
     generators = [name for own in both for name in own.random_state]
     if generators or any(batch.is_random for own in both for batch in own.batches):
         return "the step draws random numbers, as augmentation or noise does, and each rank draws its own"
@@ -114,10 +122,12 @@ def why_not_comparable(step: GlobalStep, reference: GlobalStep) -> str | None:
         return None
     if not (_inputs(step) or _contents(step)):
         return "we cannot see its samples: they come from no DataLoader, and go into no `nn.Module`"
-    return (
-        "also other samples. Either `one_worker` changes the global batch, or the order of the samples "
-        "depends on the number of ranks, or the sampler pads the epoch"
-    )
+    return _OTHER_SAMPLES
+
+
+def indices_of(step: GlobalStep) -> list[int]:
+    """Return the samples of a step by their indices in the dataset, as far as they are known."""
+    return [index for own in step for batch in own.batches for index in batch.indices or ()]
 
 
 def _inputs(step: GlobalStep) -> Counter[str]:

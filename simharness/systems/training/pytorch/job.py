@@ -80,7 +80,7 @@ class Job:
         self._require("timeout_seconds", _is_count(self.timeout_seconds), "an integer of at least 1")
         self._require("directory", isinstance(self.directory, str | os.PathLike), 'a path, such as ".."')
         self._require("writable", _are_words(self.writable), "a list of paths")
-        is_env = isinstance(self.env, Mapping) and _are_words([*self.env, *self.env.values()])
+        is_env = _is_mapping(self.env) and _are_words([*self.env, *self.env.values()])
         self._require("env", is_env, "a mapping of strings to strings")
         self._require(
             "checkpoints",
@@ -92,7 +92,7 @@ class Job:
             words_of(self.one_worker, "one_worker")
         if not callable(self.resume):
             words_of(self.resume, "resume")
-        are_counts = isinstance(self.other_ranks, Mapping) and all(map(_is_count, self.other_ranks))
+        are_counts = _is_mapping(self.other_ranks) and all(map(_is_count, self.other_ranks))
         self._require("other_ranks", are_counts, 'a mapping such as {4: "--batch 2"}')
         self._require("other_ranks", self.ranks not in self.other_ranks, "about other numbers than `ranks`")
         for arguments in self.other_ranks.values():
@@ -149,6 +149,10 @@ def words_of(arguments: object, name: str) -> tuple[str, ...]:
 
 def _is_count(value: object) -> bool:
     return type(value) is int and value >= 1
+
+
+def _is_mapping(value: object) -> bool:
+    return isinstance(value, Mapping)
 
 
 def _are_words(value: object) -> bool:

@@ -23,9 +23,10 @@ class UnusableJobError(ArgumentError):
 
 
 def quote_output(attempt: Attempt) -> str:
-    """Return the end of what the failed rank has printed."""
-    lines = attempt.outputs[attempt.failed_rank].splitlines()[-_QUOTED_LINES:]
-    return "\n".join([f"rank {attempt.failed_rank} printed:", *(f"  {line}" for line in lines)]) if lines else ""
+    """Return the end of what the failed rank, or else rank 0, has printed."""
+    rank = attempt.failed_rank or 0
+    lines = attempt.outputs[rank].splitlines()[-_QUOTED_LINES:]
+    return "\n".join([f"rank {rank} printed:", *(f"  {line}" for line in lines)]) if lines else ""
 
 
 def require_steps(logs: Logs, output: str = "") -> None:
@@ -102,13 +103,17 @@ class References:
         job = self.runner.job
         frozen = self.runner.run_once(job.ranks, (), is_frozen=True)
         if frozen.error:
-            raise InconclusiveError(f"the job does not finish when its updates are undone and dropout is off: {frozen.error}")
+            raise InconclusiveError(
+                f"the job does not finish when its updates are undone and dropout is off: {frozen.error}"
+            )
         one_worker = self.runner.run_once(1, words_of(job.one_worker, "one_worker"), is_frozen=True)
         return frozen.logs, _finished(one_worker, " with the arguments of `one_worker`").logs
 
 
 def _finished(attempt: Attempt, variant: str = "") -> Attempt:
     if attempt.error:
-        raise UnusableJobError(f"it does not finish{variant}, even without a crash: {attempt.error}", quote_output(attempt))
+        headline, *details = attempt.error.splitlines()
+        rule = f"the script does not finish{variant}, even without a crash: {headline}"
+        raise UnusableJobError(rule, "\n".join([*details, quote_output(attempt)]))
     require_steps(attempt.logs, quote_output(attempt))
     return attempt

@@ -9,13 +9,16 @@ restart then changes the rounding, so the gradients need only agree within a tol
 attempt may also continue from weights that only an earlier attempt had.
 """
 
+from collections import defaultdict
 from collections.abc import Sequence
+from operator import itemgetter
 from typing import Final
 
 from simharness.systems.training.pytorch.gradients import (
     GlobalStep,
     global_steps,
     gradient_difference,
+    indices_of,
     shown_rates,
     why_not_comparable,
 )
@@ -25,9 +28,10 @@ from simharness.systems.training.pytorch.verdicts import ClaimFailedError, Incon
 _MAX_EXACT_RANKS: Final = 2
 """A sum of two numbers does not depend on their order."""
 _SHOWN_SAMPLES: Final = 8
-
-_Known = list[list[Step]]
-"""For each step of one rank: that step in the uninterrupted run, and then in the attempts so far."""
+_ROUNDING_MAY_HAVE_GROWN: Final = (
+    "that of the uninterrupted run. With more than two ranks a restart changes the rounding, "
+    "and the steps since may have amplified that. Use two ranks, or fewer steps"
+)
 
 
 def check_resumes(attempts: Sequence[Logs], uninterrupted: Logs) -> list[int | None]:
@@ -36,114 +40,134 @@ def check_resumes(attempts: Sequence[Logs], uninterrupted: Logs) -> list[int | N
     Returns:
         For each attempt, the number of steps that it has skipped. None if it has taken no step.
     """
-    is_exact = len(uninterrupted) <= _MAX_EXACT_RANKS
-    skips_by_rank = []
-    for rank, expected in enumerate(uninterrupted):
-        known = [[step] for step in expected.steps]
-        skips: list[int | None] = []
-        reached = 0
-        for logs in attempts:
-            steps = logs[rank].steps
-            if not steps:
-                skips.append(None)
-                continue
-            skipped = _find_place(steps, known, rank, is_exact=is_exact)
-            for versions, step in zip(known[skipped:], steps, strict=False):
-                versions.append(step)
-            skips.append(skipped)
-            reached = skipped + len(steps)
-        if reached != len(known):
-            raise ClaimFailedError(f"rank {rank}: the job ends after step {reached}, but without a crash after step {len(known)}")
-        skips_by_rank.append(skips)
-    return skips_by_rank[0]
+    history = _History(uninterrupted)
+    skips: list[int | None] = []
+    ends: dict[int, int] = {}
+    for logs in attempts:
+        skipped = {rank: history.add(rank, log.steps) for rank, log in enumerate(logs) if log.steps}
+        skips.append(min(skipped.values(), default=None))
+        ends = {rank: count + len(logs[rank].steps) for rank, count in skipped.items()} or ends
+    if skips[-1] is None:
+        # The last attempt has found nothing left to do. One rank may have saved after the others had died.
+        ends = dict([max(ends.items(), key=itemgetter(1), default=(0, 0))])
+    else:
+        ends = {rank: ends.get(rank, 0) for rank in range(len(uninterrupted))}
+    for rank, end in ends.items():
+        _check_end(end, len(uninterrupted[rank].steps), f"rank {rank}: ")
+    return skips
 
 
-def _find_place(steps: Sequence[Step], known: _Known, rank: int, *, is_exact: bool) -> int:
-    """Return how many steps an attempt has skipped. Several places may have its weights, if a learning rate is zero."""
-    errors = []
-    for skipped in _places_of(steps[0], known, rank):
-        try:
-            _compare_steps(steps, known, skipped, rank, is_exact=is_exact)
-        except (ClaimFailedError, InconclusiveError) as error:
-            errors.append(error)
-        else:
-            return skipped
-    raise errors[0]
+def _check_end(end: int, expected: int, prefix: str = "") -> None:
+    if end != expected:
+        raise ClaimFailedError(f"{prefix}the job ends after step {end}, but without a crash after step {expected}")
 
 
-def _places_of(first: Step, known: _Known, rank: int) -> list[int]:
-    """Return the numbers of skipped steps that fit the weights of an attempt. The likeliest comes first."""
-    places = [
-        skipped
-        for skipped, versions in enumerate(known)
-        if any(version.weights_before == first.weights_before for version in versions)
-    ]
-    if any(version.weights_after == first.weights_before for version in known[-1]):
-        places.append(len(known))
-    if not places:
-        raise ClaimFailedError(f"rank {rank}: the job continues from weights that it has never had before a step")
+class _History:
+    """The uninterrupted run, and what the attempts so far add to it."""
 
-    def has_other_state(skipped: int) -> bool:
-        return skipped == len(known) or known[skipped][0].optimizer_state != first.optimizer_state
+    def __init__(self, uninterrupted: Logs) -> None:
+        self._expected = [log.steps for log in uninterrupted]
+        self._may_round = len(uninterrupted) > _MAX_EXACT_RANKS
+        self._exact_steps = max(map(len, self._expected))
+        """The steps up to this one begin in exactly the state of the uninterrupted run."""
+        self._places: defaultdict[str, set[int]] = defaultdict(set)
+        """For the weights that any rank has had: after how many steps."""
+        for steps in self._expected:
+            self._note_weights(steps, skipped=0)
 
-    return sorted(places, key=has_other_state)
+    def add(self, rank: int, steps: Sequence[Step]) -> int:
+        """Check the steps of one rank in one attempt. Return how many steps it has skipped."""
+        errors = []
+        for skipped in self.places_of(steps[0], rank):
+            try:
+                self._exact_steps = self._compare(steps, skipped, rank)
+            except (ClaimFailedError, InconclusiveError) as error:
+                errors.append(error)
+            else:
+                self._note_weights(steps, skipped)
+                return skipped
+        raise errors[0]
+
+    def places_of(self, first: Step, rank: int) -> list[int]:
+        """Return the numbers of skipped steps that fit the weights of an attempt's first step, the likeliest first.
+
+        Several may fit, if a learning rate is zero or the job has several optimizers.
+        """
+        expected = self._expected[rank]
+        if first.weights_before not in self._places:
+            raise ClaimFailedError(f"rank {rank}: the job continues from weights that it has never had")
+
+        def unlikeliness(skipped: int) -> tuple[bool, int]:
+            return skipped >= len(expected) or expected[skipped].optimizer_state != first.optimizer_state, skipped
+
+        return sorted(self._places[first.weights_before], key=unlikeliness)
+
+    def _note_weights(self, steps: Sequence[Step], skipped: int) -> None:
+        for number, step in enumerate(steps, skipped + 1):
+            self._places[step.weights_before].add(number - 1)
+            self._places[step.weights_after].add(number)
+
+    def _compare(self, steps: Sequence[Step], skipped: int, rank: int) -> int:
+        """Compare steps with the uninterrupted run, and return the new value of `_exact_steps`."""
+        exact_steps = self._exact_steps
+        for number, step in enumerate(steps, skipped + 1):
+            where = f"step {number}, rank {rank}"
+            if number > len(self._expected[rank]):
+                raise ClaimFailedError(f"{where}: the uninterrupted run has ended after step {number - 1}")
+            expected = self._expected[rank][number - 1]
+            is_exact = number <= exact_steps
+            differences = _causes(step, expected, is_exact=is_exact)
+            if not differences and step.gradient != expected.gradient:
+                beyond_rounding = gradient_difference(step, expected)
+                if beyond_rounding or not self._may_round:
+                    differences = _gradient_causes(step, expected)
+                    if not (differences or is_exact):
+                        raise InconclusiveError(f"{where}: the gradient {beyond_rounding} {_ROUNDING_MAY_HAVE_GROWN}")
+                    differences = differences or ["the gradient, although its weights and samples are the same"]
+                exact_steps = min(exact_steps, number)
+            if not differences and is_exact:
+                differences = _effects(step, expected, rank)
+            if differences:
+                raise ClaimFailedError(f"{where} differs from the uninterrupted run in {'; and in '.join(differences)}")
+        return exact_steps
 
 
-def _compare_steps(steps: Sequence[Step], known: _Known, skipped: int, rank: int, *, is_exact: bool) -> None:
-    for number, step in enumerate(steps, skipped + 1):
-        where = f"step {number}, rank {rank}"
-        if number > len(known):
-            raise ClaimFailedError(f"{where}: the uninterrupted run has ended after step {len(known)}")
-        versions = known[number - 1]
-        twin = next((version for version in versions if version.weights_before == step.weights_before), None)
-        if differences := _differences(step, versions[0], twin, rank, is_exact=is_exact):
-            raise ClaimFailedError(f"{where} differs from the uninterrupted run in {'; and in '.join(differences)}")
-        if twin is None and (difference := gradient_difference(step, versions[0])):
-            raise InconclusiveError(
-                f"{where}: the gradient {difference} that of the uninterrupted run. With more than two ranks a restart "
-                "changes the rounding, and the steps since may have amplified that. Use two ranks, or fewer steps"
-            )
-
-
-def _differences(step: Step, expected: Step, twin: Step | None, rank: int, *, is_exact: bool) -> list[str]:
-    """Name the causes of a difference, or else its effect. `twin` is a version of the step with the same weights."""
-    if twin is None and is_exact:
-        return ["the weights before it"]
+def _causes(step: Step, expected: Step, *, is_exact: bool) -> list[str]:
+    """Name the differences in what a step begins with."""
     causes = []
-    if _indices([step]) != _indices([expected]):
+    if indices_of([step]) != indices_of([expected]):
         causes.append(f"its samples: {_shown_samples([step])} instead of {_shown_samples([expected])}")
     if step.learning_rates != expected.learning_rates:
         causes.append(f"the learning rate: {shown_rates(step)} instead of {shown_rates(expected)}")
-    if twin is not None and step.optimizer_state != twin.optimizer_state:
+    if is_exact and step.optimizer_state != expected.optimizer_state:
         causes.append("the optimizer state")
-    if causes:
-        return causes
+    if is_exact and step.weights_before != expected.weights_before:
+        causes.append("the weights before it")
+    return causes
 
-    reference = twin or expected
-    has_other_gradient = step.gradient != reference.gradient if is_exact else gradient_difference(step, reference)
-    if has_other_gradient:
-        # A generator may differ harmlessly, as when only a loader draws from it, so it counts only here.
-        if generators := [name for name, state in reference.random_state.items() if step.random_state.get(name) != state]:
-            causes.append(f"the random state of `{'` and `'.join(generators)}`")
-        if step.inputs != reference.inputs:
-            causes.append("its samples, as the model gets them")
-        return causes or ([] if twin is None else ["the gradient, although its weights and samples are the same"])
-    if twin is None:
-        return []
-    if step.gradient == twin.gradient and step.weights_after != twin.weights_after:
+
+def _gradient_causes(step: Step, expected: Step) -> list[str]:
+    """Name what may explain another gradient. A generator can also differ harmlessly, as when only a loader draws from it."""
+    causes = []
+    if generators := [name for name, state in expected.random_state.items() if step.random_state.get(name) != state]:
+        causes.append(f"the random state of `{'` and `'.join(generators)}`")
+    if step.inputs != expected.inputs:
+        causes.append("its samples, as the model gets them")
+    return causes
+
+
+def _effects(step: Step, expected: Step, rank: int) -> list[str]:
+    """Name the differences in the result of a step that has begun in the same state."""
+    if step.gradient == expected.gradient and step.weights_after != expected.weights_after:
         return ["the update, although its gradient and optimizer state are the same"]
     # The other ranks may lose their own statistics, because DDP gives them those of rank 0.
-    if rank == 0 and step.buffers != twin.buffers:
+    if rank == 0 and step.buffers != expected.buffers:
         return ["the buffers of the model, such as the statistics of BatchNorm"]
     return []
 
 
-def _indices(steps: GlobalStep) -> list[int]:
-    return [index for step in steps for batch in step.batches for index in batch.indices or ()]
-
-
 def _shown_samples(steps: GlobalStep) -> str:
-    indices = _indices(steps)
+    indices = indices_of(steps)
     more = ", ..." if len(indices) > _SHOWN_SAMPLES else ""
     return f"[{', '.join(map(str, indices[:_SHOWN_SAMPLES]))}{more}]"
 
@@ -161,15 +185,12 @@ def check_resumes_resized(resumed: Logs, uninterrupted: Logs, resized: Logs) -> 
     steps = global_steps(resumed)
     if not steps:
         raise ClaimFailedError(f"the job takes no step after the restart, so it never reaches step {len(expected)}")
-    known = [[step[0]] for step in expected]
-    # The ranks have saved in the first attempt, which is a prefix of the uninterrupted run.
-    skipped = _places_of(steps[0][0], known, rank=0)[0]
+    skipped = _History(uninterrupted).places_of(steps[0][0], rank=0)[0]
     for number, (step, reference) in enumerate(zip(steps, expected[skipped:], strict=False), skipped + 1):
         for rank in range(len(step)):
             if difference := _resized_difference(step, rank, reference, is_first=number == skipped + 1):
                 raise ClaimFailedError(f"step {number}, rank {rank} differs from the uninterrupted run in {difference}")
-    if skipped + len(steps) != len(expected):
-        raise ClaimFailedError(f"the job ends after step {skipped + len(steps)}, but without a crash after step {len(expected)}")
+    _check_end(skipped + len(steps), len(expected))
     return skipped
 
 
@@ -193,7 +214,7 @@ def _resized_difference(step: GlobalStep, rank: int, expected: GlobalStep, *, is
 
 def _samples(step: GlobalStep) -> set[int] | set[str]:
     """Return the samples of a step. A set hides the padding, which depends on the number of ranks."""
-    return set(_indices(step)) or {row for own in step for row in own.inputs}
+    return set(indices_of(step)) or {row for own in step for row in own.inputs}
 
 
 def _require_same_batches(expected: Sequence[GlobalStep], resized: Sequence[GlobalStep]) -> None:
@@ -204,4 +225,6 @@ def _require_same_batches(expected: Sequence[GlobalStep], resized: Sequence[Glob
         if not _samples(step):
             raise InconclusiveError(f"we cannot see the samples of step {number}: they come from no DataLoader")
         if _samples(step) != _samples(other):
-            raise InconclusiveError(f"even without a crash, step {number} has other samples with the other number of ranks")
+            raise InconclusiveError(
+                f"even without a crash, step {number} has other samples with the other number of ranks"
+            )

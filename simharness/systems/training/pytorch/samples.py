@@ -110,7 +110,9 @@ def _check_missing(epoch: _JobEpoch, *, is_last: bool) -> None:
     drops_last = any(share.loader.drops_last for share in epoch.shares)
     if not missing or (drops_last and len(missing) < epoch.global_batch):
         return
-    summary = f"{len(missing)} of {len(expected)} samples do not count in epoch {epoch.number}, such as sample {missing[0]}"
+    summary = (
+        f"{len(missing)} of {len(expected)} samples do not count in epoch {epoch.number}, such as sample {missing[0]}"
+    )
     if is_last:
         raise InconclusiveError(f"{summary}, but the job may have stopped early. Train for two epochs")
     if not all(share.loader.is_complete for share in epoch.shares):
@@ -152,7 +154,9 @@ def _epochs_by_dataset(logs: Logs) -> list[list[_JobEpoch]]:
     shares_by_rank = [list(_shares_of(rank, log)) for rank, log in enumerate(logs)]
     sizes_by_rank = [list(dict.fromkeys(share.loader.dataset_size for share in shares)) for shares in shares_by_rank]
     if any(Counter(sizes) != Counter(sizes_by_rank[0]) for sizes in sizes_by_rank):
-        raise InconclusiveError("the datasets of the ranks differ in size, so we cannot tell what an epoch should contain")
+        raise InconclusiveError(
+            "the datasets of the ranks differ in size, so we cannot tell what an epoch should contain"
+        )
     datasets = []
     for size in sizes_by_rank[0]:
         own = [[share for share in shares if share.loader.dataset_size == size] for shares in shares_by_rank]
@@ -168,7 +172,9 @@ def _shares_of(rank: int, log: RankLog) -> Sequence[_RankEpoch]:
         if loader.dataset_size is None or batch.indices is None:
             raise InconclusiveError("the dataset has no length or no integer indices, like an `IterableDataset`")
         if batch.is_split:
-            raise InconclusiveError(f"step {step_number}, rank {rank}: the script trains on slices of its loader's batch")
+            raise InconclusiveError(
+                f"step {step_number}, rank {rank}: the script trains on slices of its loader's batch"
+            )
         share = shares.setdefault(batch.epoch, _RankEpoch(loader, [], len(batch.indices)))
         samples = zip_longest(batch.indices, batch.contents[: len(batch.indices)], fillvalue="")
         share.uses += [_Use(step_number, rank, int(index), str(content)) for index, content in samples]
@@ -182,7 +188,9 @@ def _counted_batches(rank: int, log: RankLog) -> Iterator[tuple[int, Batch]]:
         for batch in step.batches:
             optimizers = optimizers_by_batch.setdefault((batch.epoch, batch.position), set())
             if step.optimizer in optimizers:
-                raise InconclusiveError(f"step {number}, rank {rank}: the script trains again on a batch that it has kept")
+                raise InconclusiveError(
+                    f"step {number}, rank {rank}: the script trains again on a batch that it has kept"
+                )
             if not optimizers:
                 yield number, batch
             optimizers.add(step.optimizer)

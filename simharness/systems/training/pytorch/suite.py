@@ -13,7 +13,6 @@ import pytest
 from simharness.pytest_plugin.plugin import load_session_hooks
 from simharness.pytest_plugin.status_line import StatusLine
 from simharness.search import session_options
-from simharness.search.coverage.fault_coverage import counted
 from simharness.search.failure_paths import file_name
 from simharness.search.settings import OwnSettings, with_search_seed
 from simharness.support.errors import ArgumentError, RefusedError
@@ -103,7 +102,9 @@ class _Test:
         if tried == 0:
             raise InconclusiveError("no crash has been tried. Allow more time or examples")
         if tried < len(singles):
-            self.status.announce(f"{self._name}: tried {tried} of {len(singles)} single crashes (--sim-all-faults tries more)")
+            self.status.announce(
+                f"{self._name}: tried {tried} of {len(singles)} single crashes (--sim-all-faults tries more)"
+            )
 
     def _fits_job(self, example: Example) -> bool:
         """Return whether a saved example can still run, since the job may have changed."""
@@ -141,17 +142,23 @@ class _Test:
         if result.skips[-1] != 0:
             return
         points = [point for points in uninterrupted.points for point in points]
-        if any(point.change and point.change.is_checkpoint and 0 < point.position.steps <= last.steps for point in points):
+        if any(
+            point.change and point.change.is_checkpoint and 0 < point.position.steps <= last.steps for point in points
+        ):
             raise ClaimFailedError(
                 f"after a crash before step {last.steps + 1}, the job starts again at step 1, although it has written to its "
                 "checkpoint directory. If it needs arguments to resume, give them as `resume`"
             )
-        raise InconclusiveError("the job saves no checkpoint before its last step, so it never resumes. Make it save more often")
+        raise InconclusiveError(
+            "the job saves no checkpoint before its last step, so it never resumes. Make it save more often"
+        )
 
     def _report(self, example: Example, saved: SavedFailure) -> ClaimFailedError:
         result = self._examples.result_of(example)
         _, separator, names = self._node_id.partition("::")
-        command = shlex.join(("pytest", f"{self._session.test_file or self._path}{separator}{names}", *self._options.words()))
+        command = shlex.join(
+            ("pytest", f"{self._session.test_file or self._path}{separator}{names}", *self._options.words())
+        )
         lines = [describe_failure(example, result), f"replay: {command}"]
         if saved.save(example, result):
             lines.append(f"output of the ranks: {self._options.artefacts}/training/{saved.directory.name}/")
@@ -188,32 +195,29 @@ class _Suite:
                 test.status.show(f"{request.node.name}: running the job")
                 claim(test)
         except NotApplicableError as reason:
-            outcome = partial(pytest.skip, f"does not apply: {reason}")
+            raise pytest.skip.Exception(f"does not apply: {reason}") from None
         except InconclusiveError as reason:
             remedy = f'To do without this claim, pass `without=["{claim.__name__}"]`'
-            outcome = _failing(f"Inconclusive: {reason}\n{remedy}")
+            raise _failure(f"Inconclusive: {reason}\n{remedy}") from None
         except ClaimFailedError as violation:
-            outcome = _failing(str(violation))
+            raise _failure(str(violation)) from None
         except RefusedError as error:
-            outcome = self._report_once(error, request)
-        else:
-            return
+            raise self._report_once(error, request) from None
         finally:
             test.status.clear()
-        outcome()
 
-    def _report_once(self, error: RefusedError, request: pytest.FixtureRequest) -> "partial[object]":
+    def _report_once(self, error: RefusedError, request: pytest.FixtureRequest) -> BaseException:
         name = request.node.name
         reporter = self._reporters.get(str(error), name)
         if reporter != name:
-            return partial(pytest.skip, f"see the error of {reporter}")
+            return pytest.skip.Exception(f"see the error of {reporter}")
         if request.node.get_closest_marker("xfail") is None:  # otherwise no test would fail
             self._reporters[str(error)] = name
-        return _failing(f"{error}\n{error.output if isinstance(error, UnusableJobError) else ''}".rstrip())
+        return _failure(f"{error}\n{error.output if isinstance(error, UnusableJobError) else ''}".rstrip())
 
 
-def _failing(text: str) -> "partial[object]":
-    return partial(pytest.fail, without_controls(text), pytrace=False)
+def _failure(text: str) -> BaseException:
+    return pytest.fail.Exception(without_controls(text), pytrace=False)
 
 
 def properties(job: Job, *, without: Collection[str] = ()) -> type:

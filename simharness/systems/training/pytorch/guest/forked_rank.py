@@ -1,6 +1,7 @@
 """Turn a fork of the template into a rank that behaves like a new interpreter, and that the runner controls."""
 
 import atexit
+import faulthandler
 import io
 import os
 import random
@@ -24,7 +25,7 @@ from simharness.systems.training.pytorch.guest.probe import Probe
 from simharness.systems.training.pytorch.guest.script import run_script
 from simharness.systems.training.pytorch.records import Raised, Record, Waiting
 from simharness.systems.training.pytorch.runner.file_calls import suspend_file_calls
-from simharness.systems.training.pytorch.runner.requests import StartRank
+from simharness.systems.training.pytorch.runner.requests import STACK_SIGNAL, StartRank, stack_file
 
 
 def run_rank(request: StartRank, channel_descriptor: int, output: int, store_listener: int) -> NoReturn:
@@ -36,6 +37,8 @@ def run_rank(request: StartRank, channel_descriptor: int, output: int, store_lis
     os.chdir(request.working_directory)
     signal.signal(signal.SIGINT, signal.default_int_handler)
     tempfile.tempdir = None
+    stack = os.open(stack_file(os.environ["TMPDIR"], os.getpid()), os.O_WRONLY | os.O_CREAT)
+    faulthandler.register(STACK_SIGNAL, stack, all_threads=False)
     # Without new seeds, a script that sets none would seem deterministic.
     torch.seed()
     np.random.seed()  # noqa: NPY002  # scripts use the global generator
@@ -65,13 +68,21 @@ def run_rank(request: StartRank, channel_descriptor: int, output: int, store_lis
         status = _status_of(exit_request)
     except BaseException as error:  # noqa: BLE001  # as the interpreter does
         report(Raised(describe_exception(error)))
-        traceback.print_exception(error)
+        _print_traceback(error)
         status = 1
     with suppress(BaseException):  # a signal handler may raise; a fork must not return to the template's loop
         _shut_down(script_globals)
         if status == 0:
             wait_for_runner(is_at_exit=True)
     os._exit(status)
+
+
+def _print_traceback(error: BaseException) -> None:
+    """Print an error without the frames that have started the script."""
+    frames = error.__traceback__
+    while frames is not None and frames.tb_frame.f_code.co_name != "<module>":
+        frames = frames.tb_next
+    traceback.print_exception(type(error), error, frames)
 
 
 def _status_of(exit_request: SystemExit) -> int:
@@ -98,7 +109,9 @@ def _keep_store_on_loopback(listener: socket.socket) -> None:
     create_store = rendezvous.TCPStore
     listeners = {listener.getsockname()[1]: listener}
 
-    def create_on_loopback(host_name: str, port: int, world_size: int, is_master: bool, *args: Any, **kwargs: Any) -> Any:
+    def create_on_loopback(
+        host_name: str, port: int, world_size: int, is_master: bool, *args: Any, **kwargs: Any
+    ) -> Any:
         if is_master:
             if port not in listeners:  # the script has chosen its own port
                 listeners[port] = socket.create_server(("127.0.0.1", port))

@@ -43,16 +43,28 @@ def main() -> None:
 
     resume = launch.resume if launch.resume_function is None else pkgutil.resolve_name(launch.resume_function)
     command = launch.command.with_arguments(restart_arguments(resume, Path(launch.checkpoints).absolute()))
-    os.environ[protocol.LAUNCH_VARIABLE] = msgspec.json.encode(msgspec.structs.replace(launch, command=command)).decode()
+    os.environ[protocol.LAUNCH_VARIABLE] = msgspec.json.encode(
+        msgspec.structs.replace(launch, command=command)
+    ).decode()
     torchrun.main([*_torchrun_options(launch), *worker_arguments])
     protocol.emit(protocol.LAUNCHER_FINISHED, token=token)
 
 
 def _torchrun_options(launch: protocol.Launch) -> list[str]:
     first = launch.machines[0]
-    options = [f"--nnodes={len(launch.machines)}", f"--nproc-per-node={launch.ranks_per_machine}", "--monitor-interval=1"]
+    options = [
+        f"--nnodes={len(launch.machines)}",
+        f"--nproc-per-node={launch.ranks_per_machine}",
+        "--monitor-interval=1",
+    ]
     if launch.is_elastic:
-        return [*options, f"--max-restarts={_MAX_RESTARTS}", "--rdzv-backend=c10d", f"--rdzv-endpoint={first}:{_PORT}", "--rdzv-id=job"]
+        return [
+            *options,
+            f"--max-restarts={_MAX_RESTARTS}",
+            "--rdzv-backend=c10d",
+            f"--rdzv-endpoint={first}:{_PORT}",
+            "--rdzv-id=job",
+        ]
     node_rank = launch.machines.index(os.environ["PEER"])
     return [*options, f"--node-rank={node_rank}", f"--master-addr={first}", f"--master-port={_PORT}"]
 

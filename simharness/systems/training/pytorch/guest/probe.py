@@ -199,7 +199,9 @@ def _is_training(module: Any) -> bool:
 def _has_gradient(parameters: Sequence[Any]) -> bool:
     gradients = [parameter.grad for parameter in parameters if parameter.grad is not None]
     # Only the local shard is read, because the ranks need not all get here.
-    return any(whole(gradient.to_local() if hasattr(gradient, "to_local") else gradient).any() for gradient in gradients)
+    return any(
+        whole(gradient.to_local() if hasattr(gradient, "to_local") else gradient).any() for gradient in gradients
+    )
 
 
 def _persistent_buffers(model: Any) -> list[torch.Tensor]:

@@ -21,12 +21,14 @@ from typing import Any, Final
 import msgspec
 
 from simharness.processes.containment import notifications
+from simharness.processes.containment.confinement import signal_thread
+from simharness.search.coverage.fault_coverage import counted
 from simharness.support.child_process import real_seconds, socket_pair
 from simharness.support.errors import ArgumentError, UnavailableError
 from simharness.systems.training.pytorch.records import Logs, Raised, RankLog, Record, Waiting
 from simharness.systems.training.pytorch.runner import file_calls
 from simharness.systems.training.pytorch.runner.crashes import Crash, FileChange, Point, Position, Signal
-from simharness.systems.training.pytorch.runner.requests import StartRank
+from simharness.systems.training.pytorch.runner.requests import STACK_SIGNAL, StartRank, stack_file
 from simharness.systems.training.pytorch.runner.templates import Template
 from simharness.systems.training.pytorch.runner.workspace import ForbiddenChangeError, Workspace
 
@@ -35,6 +37,8 @@ _IDLE_POLLS: Final = 4
 """The ranks count as waiting after so many polls in a row have found no running thread."""
 _MAX_SETTLE_SECONDS: Final = 5
 """A rank that never waits, for example because it polls, is not waited for any longer."""
+_SHOWN_FRAMES: Final = 5
+_OUR_FRAMES: Final = ("/simharness/systems/", "<frozen runpy>")
 _READ_BYTES: Final = 1 << 16
 _RECORDS: Final[msgspec.json.Decoder[Record]] = msgspec.json.Decoder(Record)
 
@@ -50,8 +54,8 @@ class Attempt:
     """The point at which the crash has found each victim. Empty if no rank got that far."""
     error: str | None = None
     """Why the attempt did not finish, unless the crash is the reason."""
-    failed_rank: int = 0
-    """The rank whose output may explain `error`."""
+    failed_rank: int | None = None
+    """The rank that has failed first, whose output may explain `error`."""
 
 
 class _Rank:
@@ -103,7 +107,8 @@ def run_attempt(
             for number, (template, request) in enumerate(starts)
         ]
         attempt = _Supervisor(ranks, workspace, crash, timeout_seconds).run()
-    attempt.outputs = [path.read_text(errors="replace") if path.exists() else "" for path in outputs]
+    attempt.outputs = [workspace.with_short_paths(path.read_text(errors="replace")) for path in outputs]
+    attempt.error = attempt.error and workspace.with_short_paths(attempt.error)
     return attempt
 
 
@@ -154,8 +159,9 @@ class _Supervisor:
             self._strike(crash)
             self._serve_until(self._is_over)
         # Read this first. The errors of the other ranks follow from the first, or from our own signals.
-        hangs = not self._is_over()
-        error = attempt.error
+        error, failed_rank = (None, None) if attempt.struck else (attempt.error, attempt.failed_rank)
+        if not self._is_over():
+            error = self._describe_hang()
 
         self._crash = None
         for number in (signal.SIGTERM, signal.SIGKILL):
@@ -167,9 +173,8 @@ class _Supervisor:
         while self._serve_once():  # the last records
             pass
 
-        attempt.error = None if attempt.struck else error
-        if hangs:
-            attempt.error = self._describe_hang()
+        attempt.error = error
+        attempt.failed_rank = failed_rank
         return attempt
 
     def _is_over(self) -> bool:
@@ -178,12 +183,17 @@ class _Supervisor:
         return any(statuses) or None not in statuses
 
     def _describe_hang(self) -> str:
-        steps = ", ".join(str(rank.steps) for rank in self._ranks)
+        waiting = [rank for rank in self._ranks if rank.status is None]
+        for rank in waiting:
+            signal_thread(rank.pid, rank.pid, STACK_SIGNAL)
+        self._settle()
         after_signal = " after the signal" if self._attempt.struck else ""
-        return (
-            f"it neither steps nor exits{after_signal} for {self._timeout_seconds} s (`timeout_seconds`). "
-            f"The steps of its ranks so far: {steps}"
-        )
+        lines = [f"it neither steps nor exits{after_signal} for {self._timeout_seconds} s (`timeout_seconds`)"]
+        for rank in waiting:
+            _title, *frames = stack_file(self._workspace.temporary, rank.pid).read_text().splitlines() or [""]
+            lines.append(f"rank {rank.number} has begun {counted(rank.steps, 'step')}, and is in:")
+            lines += [frame for frame in frames if not any(word in frame for word in _OUR_FRAMES)][:_SHOWN_FRAMES]
+        return "\n".join(lines)
 
     def _strike(self, crash: Crash) -> None:
         self._crash = None

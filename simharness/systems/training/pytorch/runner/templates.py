@@ -77,7 +77,9 @@ class Templates:
         self._resources = ExitStack()
         atexit.register(self.close)
 
-    def get(self, env: Mapping[str, str], project: Path, rank_env: dict[str, str], imports: tuple[Import, ...]) -> Template:
+    def get(
+        self, env: Mapping[str, str], project: Path, rank_env: dict[str, str], imports: tuple[Import, ...]
+    ) -> Template:
         """Return the template that has imported torch under `env`, and then `imports` under `rank_env`."""
         # pytest changes one of its variables for each test.
         root_env = {name: value for name, value in {**os.environ, **env}.items() if name != "PYTEST_CURRENT_TEST"}
@@ -100,7 +102,7 @@ class Templates:
         with closing(their_end):
             # With -P, no file of the project can hide a library from our own imports.
             command = (sys.executable, "-P", "-u", "-m", _MODULE, str(their_end.fileno()))
-            streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
+            streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
             process = ChildProcess(command, env=env, cwd=project, pass_fds=[their_end.fileno()], **streams)
             self._resources.enter_context(process)
         template.receive()

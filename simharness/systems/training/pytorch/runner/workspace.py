@@ -103,13 +103,19 @@ class Workspace:
             self.copy(target.relative_to(self._real_project))
             target = Path(access.resolve(path, follow=follow))
         is_users_checkpoint = self._own_checkpoints is not None and target.is_relative_to(self._own_checkpoints)
-        if (is_users_checkpoint and not target.is_relative_to(self._root)) or access.objection_to_resolved(str(target), change):
+        if (is_users_checkpoint and not target.is_relative_to(self._root)) or access.objection_to_resolved(
+            str(target), change
+        ):
             raise ForbiddenChangeError(target)
         return target
 
     def shown(self, path: Path) -> str:
         """Return a path of the run as the script would name it."""
         return os.path.relpath(path, self.working_directory)
+
+    def with_short_paths(self, text: str) -> str:
+        """Remove the temporary directory from the paths in a text, since it is gone when the user reads that."""
+        return text.replace(f"{self.project}/", "").replace(f"{self.working_directory}/", "")
 
 
 def _link_entries(real: Path, view: Path) -> None:
