@@ -33,7 +33,7 @@ class _Fetched(NamedTuple):
     batch: Batch
 
 
-class BatchTracker(TorchFunctionMode):
+class BatchTracker(TorchFunctionMode):  # type: ignore[misc]  # mypy does not read torch
     """Sees every torch function that the main thread calls, once `install` has run.
 
     Args:
