@@ -143,10 +143,10 @@ FAULTS = st.one_of(
 
 
 def implies(stronger, weaker):
-    """Return whether a claim has the same kind and start as another, and at least its members and its length."""
-    if type(stronger) is not type(weaker) or stronger.window_start_ns != weaker.window_start_ns:
+    """Return whether a claim is the same as another, or only lasts longer."""
+    if type(stronger) is not type(weaker) or stronger.window_end_ns < weaker.window_end_ns:
         return False
-    return set(stronger.peers) >= set(weaker.peers) and stronger.window_end_ns >= weaker.window_end_ns
+    return replace(stronger, window_end_ns=weaker.window_end_ns) == weaker
 
 
 @given(st.lists(FAULTS, max_size=6), st.booleans())
