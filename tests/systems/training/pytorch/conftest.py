@@ -1,0 +1,1 @@
+from tests.systems.training.pytorch.running import judge  # noqa: F401  # a fixture

@@ -1,0 +1,44 @@
+"""Service tests of the scripts in this directory."""
+
+import simharness as sim
+from simharness.systems.training import pytorch
+
+
+def resume_arguments(checkpoints):
+    return ["--resume", *sorted(checkpoints.iterdir())]
+
+
+def cluster(command, machines, checkpoints=".", **settings):
+    return pytorch.Cluster(pytorch.Job(command, ranks=2, checkpoints=checkpoints, **settings), machines=machines)
+
+
+TWO_MACHINES = cluster("variants.py needs_resume", 2, "saved", resume=resume_arguments)
+ONE_MACHINE = cluster("train.py", 1)
+NO_FSYNC = cluster("train.py --bug no_fsync", 1)
+SCHEDULER_LOST = cluster("train.py --bug scheduler_lost", 2)
+NEVER_RESUMES = cluster("variants.py never_resumes", 1, "saved")
+
+
+@sim.test(TWO_MACHINES.system)
+def two_machines(world):
+    TWO_MACHINES.check(world)
+
+
+@sim.test(ONE_MACHINE.system)
+def one_machine(world):
+    ONE_MACHINE.check(world)
+
+
+@sim.test(NO_FSYNC.system)
+def no_fsync(world):
+    NO_FSYNC.check(world)
+
+
+@sim.test(SCHEDULER_LOST.system)
+def scheduler_lost(world):
+    SCHEDULER_LOST.check(world)
+
+
+@sim.test(NEVER_RESUMES.system)
+def never_resumes(world):
+    NEVER_RESUMES.check(world)

@@ -1,0 +1,103 @@
+"""A correct job that saves after each epoch on rank 0. Each word on the command line changes one habit."""
+
+import os
+import signal
+import sys
+import time
+from pathlib import Path
+
+import torch
+import torch.distributed as dist
+from torch import nn
+from torch.utils import data
+
+has = set(sys.argv[1:]).__contains__
+is_distributed = "RANK" in os.environ
+if is_distributed:
+    dist.init_process_group("gloo")
+rank, world = (dist.get_rank(), dist.get_world_size()) if is_distributed else (0, 1)
+if not has("unseeded"):
+    torch.manual_seed(0)
+if has("listens"):
+    own = {os.readlink(path) for path in Path("/proc/self/fd").iterdir() if path.exists()}
+    tables = [line.split() for name in ("tcp", "tcp6") for line in Path("/proc/net", name).read_text().splitlines()[1:]]
+    addresses = {row[1].partition(":")[0] for row in tables if row[3] == "0A" and f"socket:[{row[9]}]" in own}
+    assert addresses == {"0100007F"}, addresses
+if has("writes_outside"):
+    torch.save(0, os.environ["OUTSIDE"])
+if has("appends_to_log"):
+    with open("logs/train.log", "a") as log:
+        log.write("started\n")
+if has("ignores_sigterm_and_hangs"):
+    signal.signal(signal.SIGTERM, lambda *_: time.sleep(1000))
+
+size = 27 if has("drop_last") else 24
+x, y = torch.randn(size, 4), torch.randn(size, 1)
+if has("duplicate_rows"):
+    x[12:], y[12:] = x[:12].clone(), y[:12].clone()
+if has("vocabulary_from_set"):
+    x = x[:, [int(word) for word in {"0", "1", "2", "3"}]]
+
+
+class Rows(data.Dataset):
+    def __len__(self):
+        return size
+
+    def __getitem__(self, index):
+        if has("augments"):
+            return x[index] + torch.rand(()), y[index]
+        return x[index], y[index]
+
+
+network = nn.Sequential(nn.Linear(4, 6), nn.BatchNorm1d(6) if has("batch_norm") else nn.Identity(), nn.Linear(6, 1))
+model = nn.parallel.DistributedDataParallel(network) if is_distributed else network
+optimizer = torch.optim.Adam(model.parameters(), lr=0.05)
+scheduler = torch.optim.lr_scheduler.LambdaLR(optimizer, lambda step: step / 6 if has("warms_up") else 1)
+parts = [network, optimizer, scheduler]
+sampler = data.DistributedSampler(Rows(), world, rank, drop_last=has("drop_last"))
+loader = data.DataLoader(
+    Rows(),
+    8 // world,
+    sampler=data.RandomSampler(Rows(), replacement=True) if has("replacement") else sampler,
+    drop_last=has("drop_last"),
+)
+
+checkpoint = Path(__file__).resolve().parent / "saved" / "last.pt"
+first_epoch = 0
+if checkpoint.exists() and not has("never_resumes") and (has("--resume") or not has("needs_resume")):
+    try:
+        first_epoch, states = torch.load(checkpoint)
+    except Exception:
+        if not has("forgets_torn_checkpoint"):
+            raise
+    else:
+        if has("loses_buffers"):
+            states[0] = {name: value for name, value in states[0].items() if "running" not in name}
+        network.load_state_dict(states[0], strict=False)
+        optimizer.load_state_dict(states[1])
+        scheduler.load_state_dict(states[2])
+
+for epoch in range(first_epoch, 0 if has("never_steps") else 2):
+    torch.manual_seed(epoch) if not has("unseeded") else None
+    sampler.set_epoch(epoch)
+    for position, (inputs, labels) in enumerate(loader):
+        if has("skips_a_batch") and position == 1:
+            continue
+        with torch.autocast("cpu", enabled=has("bfloat16")):
+            loss = nn.functional.mse_loss(model(inputs.flatten().view(-1, 4) / 2).float(), labels)
+        loss.backward()
+        if has("zeroes_a_batch") and position == 1:
+            optimizer.zero_grad()
+            continue
+        optimizer.step()
+        optimizer.zero_grad()
+        scheduler.step()
+    if has("validates"):
+        for inputs, _ in data.DataLoader(Rows(), 5):
+            network(inputs)
+    if rank == 0 and not has("never_saves"):
+        written = checkpoint if has("forgets_torn_checkpoint") else checkpoint.with_name("new.pt")
+        torch.save((epoch + 1, [part.state_dict() for part in parts]), written)
+        written.replace(checkpoint)
+if is_distributed:
+    dist.barrier()

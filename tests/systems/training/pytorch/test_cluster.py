@@ -1,0 +1,29 @@
+"""The same jobs under `torchrun` in the simulator. `properties/real/torchrun` has the elastic job."""
+
+import pytest
+
+from tests.processes.executable.support import needs
+from tests.services.test_search import search_of
+from tests.systems.training.pytorch.jobs import clusters
+
+pytestmark = [pytest.mark.slow, needs("torchrun", packages=("torch",))]
+
+
+@pytest.mark.parametrize("test", [clusters.one_machine, clusters.two_machines], ids=["one", "two"])
+def test_a_correct_job_survives(test) -> None:
+    stats, failure = search_of(test, examples=12, shrink_seconds=0)
+    assert (failure, stats.untested) == (None, [])
+
+
+@pytest.mark.parametrize(
+    ("test", "words"),
+    [
+        (clusters.no_fsync, "has lost writes"),
+        (clusters.scheduler_lost, "differs from the uninterrupted run in the learning rate"),
+        (clusters.never_resumes, "does not resume from its checkpoint directory"),
+    ],
+    ids=["no_fsync", "scheduler_lost", "never_resumes"],
+)
+def test_a_bug_is_found(test, words: str) -> None:
+    _, failure = search_of(test, examples=100, shrink_seconds=0)
+    assert words in str(failure)

@@ -1,0 +1,120 @@
+"""Common habits of scripts raise no false alarm, and hide no bug. Mistakes in the declaration get one clear error."""
+
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from simharness.systems.training import pytorch
+from tests.systems.training.pytorch.running import JOBS, Judge, require
+
+pytestmark = pytest.mark.slow
+Declare = Callable[..., pytorch.Job]
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A project that has the user's own checkpoint and log."""
+    project = tmp_path_factory.mktemp("project")
+    shutil.copy(JOBS / "variants.py", project)
+    for path in (project / "saved/last.pt", project / "logs/train.log"):
+        path.parent.mkdir()
+        path.write_text("mine")
+    return project
+
+
+@pytest.fixture
+def job(project: Path) -> Declare:
+    def declare(habits: str, **settings) -> pytorch.Job:
+        return pytorch.Job(
+            f"variants.py {habits}", **{"ranks": 2, "checkpoints": "saved", "directory": project, **settings}
+        )
+
+    return declare
+
+
+def files_of(project: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in project.rglob("*") if path.is_file()}
+
+
+@pytest.mark.parametrize("habits", ["duplicate_rows validates warms_up listens", "drop_last bfloat16 appends_to_log"])
+def test_a_correct_script_passes_and_leaves_the_project_alone(
+    judge: Judge, job: Declare, project: Path, habits: str
+) -> None:
+    before = files_of(project)
+    assert judge(job(habits, one_worker="", other_ranks={4: ""})) == {}
+    assert files_of(project) == before
+
+
+def test_one_process_needs_no_launcher(judge: Judge, job: Declare) -> None:
+    assert judge(job("needs_resume", ranks=1, resume=lambda saved: ["--resume", *saved.iterdir()])) == {}
+
+
+def test_augmentation_rules_out_only_the_comparison_with_one_worker(judge: Judge, job: Declare) -> None:
+    ((claim, text),) = judge(job("augments", one_worker=""), examples=5).items()
+    assert (claim, "Inconclusive" in text, "random numbers" in text) == ("train_update_matches_reference", True, True)
+
+
+@pytest.mark.parametrize(
+    ("habits", "claim", "words"),
+    [
+        ("replacement", "train_sample_accounting", "does not apply: the sampler draws with replacement"),
+        ("skips_a_batch", "train_sample_accounting", "8 of 24 samples do not count in epoch 1"),
+        ("zeroes_a_batch", "train_sample_accounting", "8 of 24 samples do not count in epoch 1"),
+        ("never_resumes", "train_resumes", "starts again at step 1"),
+        ("needs_resume", "train_resumes", "give them as `resume`"),
+        ("forgets_torn_checkpoint", "train_resumes", "goes back to step 1, so it has lost a checkpoint"),
+        ("batch_norm loses_buffers", "train_resumes", "in the buffers of the model"),
+        ("never_steps", "train_progress", "without a step of a `torch.optim.Optimizer`"),
+        ("never_saves", "train_resumes", "saves nothing in its checkpoint directory, 'saved'"),
+        ("unseeded", "train_resumes", "not deterministic. In a second run, it starts with other weights"),
+        ("vocabulary_from_set", "train_resumes", "not deterministic"),
+    ],
+)
+def test_a_habit_is_reported(judge: Judge, job: Declare, habits: str, claim: str, words: str) -> None:
+    assert words in judge(job(habits), claim)[claim]
+
+
+def test_a_shutdown_that_hangs_fails_and_shows_where(judge: Judge, job: Declare) -> None:
+    claim = "train_resumes_after_sigterm"
+    text = judge(job("ignores_sigterm_and_hangs", timeout_seconds=15), claim, examples=1)[claim]
+    assert "neither steps nor exits after the signal" in text
+    assert 'File "variants.py"' in text
+
+
+@pytest.mark.parametrize("name", ["saved/last.pt", "../other.pt"])
+def test_a_write_from_cpp_to_a_real_file_is_stopped(judge: Judge, job: Declare, project: Path, name: str) -> None:
+    before = files_of(project.parent)
+    outside = job("writes_outside", env={"OUTSIDE": str(project / name)})
+    assert f"was about to change {(project / name).resolve()}" in judge(outside, "train_progress")["train_progress"]
+    assert files_of(project.parent) == before
+
+
+def run_pytest(directory: Path, habits: str, *arguments: str) -> str:
+    require("torch")
+    shutil.copy(JOBS / "variants.py", directory)
+    declaration = f"TestJob = pytorch.properties(pytorch.Job('variants.py {habits}', ranks=2, checkpoints='saved'))"
+    directory.joinpath("test_job.py").write_text(f"from simharness.systems.training import pytorch\n{declaration}\n")
+    command = [sys.executable, "-m", "pytest", "-q", *arguments]
+    return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False).stdout
+
+
+def test_an_error_of_the_job_is_reported_once_without_a_traceback(tmp_path: Path) -> None:
+    output = run_pytest(tmp_path, "never_steps")
+    assert "1 failed, 5 skipped" in output
+    assert "suite.py" not in output
+
+
+def test_a_saved_failure_is_tried_first_until_it_is_fixed(tmp_path: Path) -> None:
+    test = "test_job.py::TestJob::test_train_resumes"
+    first = run_pytest(tmp_path, "forgets_torn_checkpoint", test, "--hypothesis-seed=1")
+    assert f"replay: pytest {test} --hypothesis-seed=1" in first
+    again = run_pytest(tmp_path, "forgets_torn_checkpoint", test, "--hypothesis-seed=2", "--sim-examples=1")
+    assert [line for line in again.splitlines() if "SIGKILL" in line] == [
+        line for line in first.splitlines() if "SIGKILL" in line
+    ]
+    assert "1 passed" in run_pytest(tmp_path, "", test, "--sim-examples=1")
+    assert list(tmp_path.glob(".simharness/training/*")) == []
