@@ -15,8 +15,8 @@ from typing import Any, Final, NamedTuple
 
 from simharness.cli.formatting import LABEL_WIDTH, coloured, count, exact_seconds
 from simharness.report.story.short_text import without_library_frames
-from simharness.search.failure_order import citing_unexplained, mark_explained
 from simharness.search.program_report import IGNORED_KINDS, ignored_errors, ignored_lines, program_report
+from simharness.search.unexplained_errors import citing_unexplained, mark_explained
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.checks.claims import RULES_HOLD, default_claim, explanation_of, steps_of, suggests_hang
 from simharness.simulator.checks.histories.proof import Proof, proof_of
@@ -65,7 +65,7 @@ class VerdictDetails(NamedTuple):
     proofs: Mapping[str, Proof] = {}
     """The proof of each failed history, keyed by the name of its verdict."""
     shown_verdicts: Mapping[str, Verdict] = {}
-    """Each verdict with the evidence to print, keyed by its name. See `failure_order.py`."""
+    """Each verdict with the evidence to print, keyed by its name. See `unexplained_errors.py`."""
 
 
 # Printing

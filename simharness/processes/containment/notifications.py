@@ -61,7 +61,7 @@ def receive(listener: int) -> Notification:
 
 
 def respond(listener: int, cookie: int, *, run: bool, error_number: int = 0) -> None:
-    """Let a call run, or end it with `error_number` without running it. 0 reports success.
+    """Let a call run, or fail it with `error_number`. With `run=False` and no error, it returns 0 without running.
 
     Raises:
         FileNotFoundError: As for `receive`.
@@ -92,7 +92,10 @@ def _read_state(thread: Path) -> bytes:
 
 
 def compile_rules(calls: Mapping[int, SystemCall], action: int) -> list[Instruction]:
-    """Return instructions that answer `calls` with `action`. The accumulator must hold the call number."""
+    """Return instructions that answer `calls` with `action`, and `HIDDEN_CALLS` with ENOSYS.
+
+    The accumulator must hold the call number.
+    """
     instructions: list[Instruction] = []
     for number, call in calls.items():
         body = [(RETURN, 0, 0, action)] if call.condition is None else _compile_condition(call.condition, action)

@@ -444,7 +444,7 @@ class FileSystem:
         if not (self._volumes and self.volume_of(real)):
             return self._disk.calls
         self._volumes.check_not_in_setup(f"the system call {thread.call_name} of {thread.process.name}", real)
-        return self._volumes.calls_like(self._disk.calls)
+        return self._volumes.begin_change(self._disk.calls)
 
     def before_descriptor_call(self, thread: Thread, link: str) -> HandlerResult:
         """Handle a call that writes, maps or syncs the open file with this link in `/proc/PID/fd`."""

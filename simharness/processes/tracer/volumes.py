@@ -25,7 +25,7 @@ LOCK_POLL_NS: Final = 100_000_000
 
 
 class Volumes:
-    """The volumes that one machine has mounted. Methods take real paths.
+    """The volumes that one machine has mounted. An argument `real` is a path on the real machine.
 
     Args:
         start: The request that started the machine.
@@ -42,7 +42,7 @@ class Volumes:
         """Return the guest path of the volume that has a file, or an empty string."""
         return next((path for path in self._start.volumes if f"{real}/".startswith(f"{self.root}{path}/")), "")
 
-    def calls_like(self, own_calls: ProgramDisk) -> ProgramDisk:
+    def begin_change(self, own_calls: ProgramDisk) -> ProgramDisk:
         """Return the object that takes the next change of a volume. It injects the faults of the peer's own disk."""
         self._calls.before_change = own_calls.before_change
         self._calls.log.restart()  # all earlier changes are durable

@@ -1,12 +1,13 @@
 """Decide whether a Python child can start from the template of its peer, instead of importing everything again.
 
+The *template* is a process that has imported the peer's libraries, and a *copy* is a fork of it (`templates.py`).
 A launcher such as `torchrun train.py` starts `python train.py` by `execve`. The kernel runs that
 call as usual. If the new process passes three checks, a copy of the template then takes its place,
 before its first instruction (`ReadyTemplate.copy_over`):
 
 1. The engine has found the program in the launcher's arguments, and has read its source (`Boot.children`).
 2. `describe` finds that the process has inherited nothing that a copy would lack.
-3. The copy finds that no shared import has read a new variable. Otherwise it repeats the `execve`.
+3. The copy finds that no import of the template has read a variable that is new or changed. Otherwise it repeats the `execve`.
 
 The process keeps its virtual id, parent, session, limits and timers, because the tracer holds those.
 """

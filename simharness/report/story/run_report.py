@@ -14,8 +14,8 @@ from typing import Any, Final, NamedTuple
 
 from simharness.report.story.injected_resets import mark_injected_resets
 from simharness.report.story.record_text import is_command, limit_length
-from simharness.search.failure_order import citing_unexplained, mark_explained
 from simharness.search.program_report import failure_title, program_report
+from simharness.search.unexplained_errors import citing_unexplained, mark_explained
 from simharness.simulator.checks.claims import claim_of, explanation_of, forbids_program_failures, steps_of
 from simharness.simulator.checks.histories.proof import Proof, proof_of
 from simharness.simulator.engine.call_trace import (

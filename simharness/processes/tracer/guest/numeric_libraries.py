@@ -1,6 +1,10 @@
 """Let a template share torch and numpy, whose imports take seconds (see `template.py`).
 
-Both use the state of their machine on import. `HARMLESS_USES` lists each such use. Any other use,
+A template imports a library once for all peers, which are its *copies*. That is wrong if the import
+*uses* something that differs between machines, and `processes/guest/sharing.py` watches for that.
+
+Both libraries make such uses. `HARMLESS_USES` lists them: a pair excuses one resource for a module or
+function, and a single name excuses all that the function does. Any other use,
 as another version may make, still keeps the library from being shared. `NumericLibraries` handles
 the uses that are not harmless, including those of the packages that torch imports.
 
@@ -40,7 +44,7 @@ TORCHRUN_VARIABLES: Final = (
     *("TORCHELASTIC_RESTART_COUNT", "TORCHELASTIC_MAX_RESTARTS", "TORCHELASTIC_RUN_ID"),
     *("TORCHELASTIC_ERROR_FILE", "TORCHELASTIC_SIGNALS_TO_HANDLE"),
 )
-"""Variables that `torchrun` gives its workers. The list only saves time."""
+"""Variables of `torchrun`. The template looks them up in its libraries once, to save each worker that search."""
 
 
 class _Generator(NamedTuple):
@@ -96,7 +100,7 @@ class NumericLibraries:
         self._repairs.callback(generator.seed, module)
 
     def _defer_dummy_index(self, module: Any) -> None:
-        """Draw again in each copy where sympy, which torch imports, starts to number its anonymous symbols."""
+        """Give each copy its own random start index for the `Dummy` symbols of sympy, which torch imports."""
         dummy = module.Dummy
         dummy._prng.seed()  # it now counts as unused, see `randomness.py`
         self._repairs.callback(lambda: setattr(dummy, "_base_dummy_index", dummy._prng.randint(10**6, 9 * 10**6)))

@@ -6,6 +6,9 @@ same probe, and judge its records with the same claims.
 
 Terms:
 
+- Probe: our hooks in torch, which watch the script from inside each rank.
+- Claim: a statement about the probe's records. A property is the pytest test that checks one.
+- Global batch: the samples of all ranks in one step. *One worker* is a single rank with that batch.
 - Step: one call of an optimizer's `step`.
 - Attempt: one start of all ranks, until they finish or crash.
 - Run: the attempts from an empty checkpoint directory to the end of the job.

@@ -2,12 +2,11 @@
 
 The system has two services with the same layout. `reference` makes the uninterrupted run once, in the
 start that all examples share. `node` then runs the job in each example, under faults. The test function
-acts as the scheduler of both, as `cluster_protocol.py` describes.
+acts as the scheduler of both (`scheduler.py`).
 """
 
 import shutil
 import sys
-import time
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path, PurePath
@@ -19,9 +18,9 @@ import simharness as sim
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
 from simharness.systems.training.pytorch import cluster_protocol as protocol
-from simharness.systems.training.pytorch import gradients, samples
+from simharness.systems.training.pytorch import gradients, samples, scheduler
 from simharness.systems.training.pytorch.job import Job, leading_imports, project_of, words_of
-from simharness.systems.training.pytorch.records import Epoch, Logs, RankLog, Step
+from simharness.systems.training.pytorch.records import Logs
 from simharness.systems.training.pytorch.references import require_same_run, require_steps
 from simharness.systems.training.pytorch.resume import check_resumes
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError, NotApplicableError
@@ -35,7 +34,6 @@ _REFERENCE: Final = "reference"
 _EMPTY_DIRECTORY: Final = "/checkpoints"
 """The working directory of a job whose `checkpoints` is `"."`."""
 _TIMEOUT_SECONDS: Final = 600
-_MAX_LAUNCHES: Final = 10
 _FAULT_OPTIONS: Final[dict[str, Any]] = {
     "services": _NODE,
     "linger_seconds": 0,  # the job has ended by then
@@ -57,6 +55,7 @@ class Cluster:
 
     Args:
         job: The training script. It needs `checkpoints`. If `resume` is a function, it must be a top-level one.
+            Its `timeout_seconds` does not apply: an example may take ten virtual minutes.
         machines: The number of machines. It must divide the number of ranks.
         elastic: If False, the scheduler restarts all machines' `torchrun` when one fails. If True, `torchrun` uses
             the c10d rendezvous and must take a restarted machine back by itself, unless that machine hosts the
@@ -79,6 +78,9 @@ class Cluster:
 
     def __init__(self, job: Job, *, machines: int, elastic: bool = False, without: Collection[str] = ()) -> None:
         _check_arguments(job, machines, without)
+        if elastic and job.resume:
+            rule = "torchrun restarts its workers with the same arguments, so the script must resume without `resume`"
+            raise ArgumentError("pytorch.Cluster(elastic)", rule)
         assert job.checkpoints is not None
         self._job = job
         self._machines = machines
@@ -138,8 +140,7 @@ class Cluster:
 
     def _run_reference(self, world: sim.World) -> Logs:
         """Make and judge the uninterrupted run, and leave an empty checkpoint directory."""
-        self._schedule(world, _REFERENCE)
-        uninterrupted, *restarts = self._attempts(world, _REFERENCE)
+        uninterrupted, *restarts = self._run(world, _REFERENCE)
         if restarts:
             raise ClaimFailedError("the job does not finish, even without a fault")
         require_steps(uninterrupted)
@@ -152,15 +153,17 @@ class Cluster:
                 raise InconclusiveError(f"Inconclusive: {reason}. {remedy}") from None
 
         # A job that always starts again from the beginning would equal the uninterrupted run too.
-        self._schedule(world, _REFERENCE)
-        if check_resumes(self._attempts(world, _REFERENCE), uninterrupted)[1:] == [0]:
+        if check_resumes(self._run(world, _REFERENCE), uninterrupted)[1:] == [0]:
             raise ClaimFailedError(
                 "the finished job starts again at step 1, so it does not resume from its checkpoint directory. "
                 "If it needs arguments to resume, give them as `resume`"
             )
         if self._machines > 1:
             for entry in sorted(Path(self._checkpoints).iterdir()):
-                shutil.rmtree(entry) if entry.is_dir() and not entry.is_symlink() else entry.unlink()
+                if entry.is_dir() and not entry.is_symlink():
+                    shutil.rmtree(entry)
+                else:
+                    entry.unlink()
         return uninterrupted
 
     def check(self, world: sim.World, *kinds: "type[Mutation]", **options: Any) -> None:
@@ -173,61 +176,17 @@ class Cluster:
         """
         default_kinds = (sim.fault.Restart, sim.fault.Partition) if self._machines > 1 else (sim.fault.Restart,)
         with world.faults(*(kinds or default_kinds), **{**_FAULT_OPTIONS, **options}):
-            self._schedule(world, _NODE)
-        attempts = self._attempts(world, _NODE)
+            attempts = self._run(world, _NODE)
         if len(attempts) == 1:
             require_same_run(attempts[0], world.prepared)
         else:
             check_resumes(attempts, world.prepared)
 
-    def _schedule(self, world: sim.World, service: str) -> None:
-        """Launch the job until it has finished on all machines."""
+    def _run(self, world: sim.World, service: str) -> list[Logs]:
+        """Run the job to its end on the machines of a service, and return all attempts that they have made so far."""
         machines = self.system.peers(service)
-        launched: dict[str, str] = {}  # the token of each machine's latest launch
-        launches = 0
-        records_at_launch = 0
-        while True:
-            finished = {event["token"] for event in world.events(protocol.LAUNCHER_FINISHED)}
-            if launched and finished.issuperset(launched.values()):
-                return
-            latest = {event["peer"]: event["token"] for event in world.events(protocol.LAUNCHER_WAITS)}
-            waiting = [name for name in machines if latest.get(name) not in (None, launched.get(name), *finished)]
-            failed = [name for name in waiting if launched.get(name) not in finished]
-            records = len(world.events(protocol.RECORD)) if waiting else records_at_launch
-            # torchrun does not promise to survive the loss of its rendezvous host, or a loss during a rendezvous.
-            is_training = records > records_at_launch and finished.isdisjoint(launched.values())
-            can_rejoin = self._is_elastic and is_training and machines[0] not in waiting
-            if len(waiting) == len(machines) or (failed and can_rejoin):
-                launches += 1
-                if launches > _MAX_LAUNCHES:
-                    raise ClaimFailedError(f"the job does not finish in {_MAX_LAUNCHES} launches")
-                records_at_launch = records
-                launched |= {name: latest[name] for name in waiting}
-                _write_orders(launched)
-            elif failed:
-                _write_orders(dict.fromkeys(machines, ""))
-            time.sleep(protocol.POLL_SECONDS)
-
-    def _attempts(self, world: sim.World, service: str) -> list[Logs]:
-        """Return the logs of each attempt. A new attempt begins with the second process of a rank."""
-        attempts: list[dict[int, RankLog]] = [{}]
-        by_process: dict[str, RankLog] = {}
-        for event in world.events(protocol.RECORD):
-            if event["peer"] not in self.system.peers(service):
-                continue
-            if event["process"] not in by_process:
-                if event["rank"] in attempts[-1]:
-                    attempts.append({})
-                by_process[event["process"]] = attempts[-1][event["rank"]] = RankLog()
-            by_process[event["process"]].add(msgspec.json.decode(event["record"], type=Epoch | Step))
-        return [[logs.get(rank, RankLog()) for rank in range(self._job.ranks)] for logs in attempts]
-
-
-def _write_orders(tokens: dict[str, str]) -> None:
-    for machine, token in tokens.items():
-        new = Path(protocol.ORDERS, "new")
-        new.write_text(token, encoding="ascii")
-        new.replace(Path(protocol.ORDERS, machine))
+        scheduler.run_to_end(world, machines, is_elastic=self._is_elastic)
+        return scheduler.attempts_on(world, machines, self._job.ranks)
 
 
 def _check_arguments(job: object, machines: object, without: object) -> None:

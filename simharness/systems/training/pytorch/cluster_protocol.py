@@ -22,8 +22,10 @@ LAUNCH_VARIABLE: Final = "SIMHARNESS_LAUNCH"
 LAUNCHER_WAITS: Final = "TrainLauncherWaits"
 LAUNCHER_FINISHED: Final = "TrainLauncherFinished"
 """Two event kinds with the field `token`. The second means that `torchrun` has succeeded."""
+RANK_STARTED: Final = "TrainRankStarted"
+"""The event kind for the start of a rank's process. It has the `rank`, and a `token` for the process."""
 RECORD: Final = "TrainRecord"
-"""The event kind for a record of the probe. It has the `rank`, a token for its `process`, and the `record` as JSON."""
+"""The event kind for a record of the probe. It has the process's `token`, and the `record` as JSON."""
 
 
 class Launch(msgspec.Struct, frozen=True, kw_only=True):

@@ -26,7 +26,7 @@ def describe_failure(example: Example, result: Result) -> str:
 def _describe_crash(crash: Crash, attempt: Attempt, *, is_restart: bool) -> Iterator[str]:
     victims = "all ranks" if crash.rank is None else f"rank {crash.rank}"
     ranks_by_place: dict[str, list[str]] = {}
-    for rank, point in sorted(attempt.struck.items()):
+    for rank, point in sorted(attempt.held_at.items()):
         ranks_by_place.setdefault(_describe_point(point, is_restart=is_restart), []).append(str(rank))
     for place, ranks in ranks_by_place.items():
         if crash.rank is not None or len(ranks) == len(attempt.logs):

@@ -79,17 +79,23 @@ class Examples:
         self._results: dict[Example, Result] = {}
 
     def result_of(self, example: Example) -> Result:
-        """Return the result of an example, and run it if that is still necessary."""
+        """Return the result of an example. This may run it, and one more example that shows what the job had saved."""
+        result = self._compared(example)
+        if result.error is None:
+            try:
+                self._check_rollbacks(example, result)
+            except ClaimFailedError as violation:
+                return result._replace(error=violation)
+        return result
+
+    def _compared(self, example: Example) -> Result:
         if example not in self._results:
             attempts = self._references.runner.run(example)
-            skips: list[int | None] = [None] * len(attempts)
-            error = None
             try:
-                skips = self._compare(example, attempts)
-                self._check_rollbacks(example, attempts, skips)
+                result = Result(attempts, self._compare(example, attempts), None)
             except (ClaimFailedError, InconclusiveError) as verdict:
-                error = verdict
-            self._results[example] = Result(attempts, skips, error)
+                result = Result(attempts, [None] * len(attempts), verdict)
+            self._results[example] = result
         return self._results[example]
 
     def _compare(self, example: Example, attempts: Sequence[Attempt]) -> list[int | None]:
@@ -103,8 +109,9 @@ class Examples:
             return [0, check_resumes_resized(attempts[-1].logs, uninterrupted, self._references.resized(ranks))]
         return check_resumes([attempt.logs for attempt in attempts], uninterrupted)
 
-    def _check_rollbacks(self, example: Example, attempts: Sequence[Attempt], skips: Sequence[int | None]) -> None:
+    def _check_rollbacks(self, example: Example, result: Result) -> None:
         """Check that no attempt goes back behind a checkpoint that the job is known to have had."""
+        skips = result.skips
         for earlier, later in pairwise(skips):
             if earlier is not None and later is not None and later < earlier:
                 raise ClaimFailedError(
@@ -112,22 +119,21 @@ class Examples:
                 )
 
         steps_before = example[0].position.steps
-        changes = [point.change for points in attempts[0].points for point in points if point.change]
-        # An asynchronous save may be complete at an earlier crash and incomplete at a later one.
-        if (
-            steps_before == 0
-            or len(skips) == 1
-            or skips[1] is None
-            or any(change.is_in_background for change in changes)
-        ):
+        if steps_before == 0 or len(skips) == 1 or skips[1] is None or _saves_in_background(result.attempts[0]):
             return
-        earlier_crash = self.result_of((Crash(position=Position(steps_before - 1)),))
+        earlier_crash = self._compared((Crash(position=Position(steps_before - 1)),))
         saved = earlier_crash.skips[-1]
         if saved is not None and skips[1] < saved:
             raise ClaimFailedError(
                 f"the job goes back to step {skips[1] + 1}, so it has lost a checkpoint. "
                 f"After an earlier crash, before step {steps_before}, it resumes at step {saved + 1}"
             )
+
+
+def _saves_in_background(attempt: Attempt) -> bool:
+    """An asynchronous save may be complete at an earlier crash and incomplete at a later one. A logger only appends."""
+    changes = [point.change for points in attempt.points for point in points if point.change]
+    return any(change.is_in_background and change.is_checkpoint and change.operation != "write" for change in changes)
 
 
 class CrashSearch:

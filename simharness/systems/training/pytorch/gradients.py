@@ -16,7 +16,7 @@ _MIN_TOLERANCE: Final = 1e-4
 _EPSILONS_OF_TOLERANCE: Final = 4
 """For half precision, in which a single rounding exceeds `_MIN_TOLERANCE`."""
 _OTHER_SAMPLES: Final = (
-    "also other samples. Either `one_worker` changes the global batch, or the order of the samples "
+    "the samples differ too. Either `one_worker` changes the global batch, or the order of the samples "
     "depends on the number of ranks, or the sampler pads the epoch"
 )
 
@@ -73,8 +73,10 @@ def check_equals_one_worker(logs: Logs, one_worker: Logs) -> None:
                 continue
             obstacle = why_not_comparable(step, reference)
             if obstacle is None:
-                raise ClaimFailedError(f"step {number}, rank {rank}: the gradient {difference} that of one worker")
-            obstacles.append(f"step {number} has another gradient with one worker, but {obstacle}")
+                raise ClaimFailedError(
+                    f"step {number}, rank {rank}: the gradient differs from that of one worker: {difference}"
+                )
+            obstacles.append(f"the gradient of step {number} differs from that of one worker, but {obstacle}")
             break
     if len(steps) != len(references):
         counts = f"{len(logs)} ranks take {len(steps)} steps, but one worker takes {len(references)}"
@@ -90,7 +92,7 @@ def _sketch(step: Step) -> list[float]:
 
 
 def gradient_difference(step: Step, reference: Step) -> str | None:
-    """Return how two gradients differ, as in `is 20% off`. Return None if rounding explains the difference."""
+    """Return how two gradients differ, as in `it is 20% off`. Return None if rounding explains the difference."""
     ours = _sketch(step)
     theirs = _sketch(reference)
     distance = math.dist(ours, theirs)
@@ -98,12 +100,15 @@ def gradient_difference(step: Step, reference: Step) -> str | None:
     if distance <= norm * max(_MIN_TOLERANCE, _EPSILONS_OF_TOLERANCE * max(step.epsilon, reference.epsilon)):
         return None
     if not (norm and math.isfinite(distance)):
-        return "or its reference is zero or not finite, so it differs from"
-    return f"(norm ratio {math.hypot(*ours) / norm:.2f}) is {100 * distance / norm:.2g}% off"
+        return "one of the two is zero or not finite"
+    return f"it is {distance / norm:.2%} off, and has {math.hypot(*ours) / norm:.2f} times the norm"
 
 
 def why_not_comparable(step: GlobalStep, reference: GlobalStep) -> str | None:
-    """Return why correct code may compute different gradients in these steps, which have different numbers of ranks."""
+    """Return why correct code may compute different gradients in these steps, which have different numbers of ranks.
+
+    None means that both steps provably had the same weights and samples, and no other input.
+    """
     both = [*step, *reference]
     if step[0].weights_before != reference[0].weights_before:
         return "the weights differ too. Seed the model the same way for each number of ranks"

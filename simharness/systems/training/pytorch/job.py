@@ -35,7 +35,7 @@ class Job:
             `"-m lab.train"`.
         ranks: The number of processes. They get the variables of `torchrun`, unless there is only one.
         checkpoints: The directory in which the script saves, relative to `directory`. Each run starts with an empty
-            one, and yours is never read or changed. `"."` gives the script an empty working directory.
+            one, and yours is never changed. `"."` gives the script an empty working directory.
             None means that the script cannot resume, and leaves out the properties about crashes.
         one_worker: Further arguments that give a single rank the same global batch. None leaves out the comparison.
         resume: Further arguments for a restart, or a function that returns them for the checkpoint directory.
@@ -185,12 +185,12 @@ def leading_imports(command: Command, project: Path) -> tuple[Import, ...]:
     They can be imported once for many starts. A later import cannot: the code before it may set
     a variable that the library reads.
     """
-    path = project / (f"{command.target.replace('.', '/')}.py" if command.is_module else command.target)
+    paths = [project / name for name in command.source_files() if project.joinpath(name).is_file()]
     try:
-        statements = ast.parse(path.read_bytes()).body
+        statements = [statement for path in paths for statement in ast.parse(path.read_bytes()).body]
     except (OSError, SyntaxError, ValueError):  # the first start reports that
         return ()
-    search_path = [str(project if command.is_module else path.parent), *sys.path]
+    search_path = [str(project if command.is_module else project.joinpath(command.target).parent), *sys.path]
     imports = []
     for imported in _imports_until_code(statements):
         package = imported.module.partition(".")[0]

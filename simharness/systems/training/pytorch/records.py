@@ -15,6 +15,18 @@ class Command(msgspec.Struct, frozen=True):
     is_module: bool
     arguments: tuple[str, ...]
 
+    def source_files(self) -> list[str]:
+        """Return the files that may run first, relative to the working directory: the script, or a module and its packages."""
+        if not self.is_module:
+            return [self.target]
+        parts = self.target.split(".")
+        packages = ["/".join(parts[:length]) for length in range(1, len(parts) + 1)]
+        return [
+            *(f"{package}/__init__.py" for package in packages),
+            f"{packages[-1]}.py",
+            f"{packages[-1]}/__main__.py",
+        ]
+
     def with_arguments(self, further: tuple[str, ...]) -> "Command":
         """Return the command with further arguments at its end."""
         return msgspec.structs.replace(self, arguments=(*self.arguments, *further))
@@ -27,11 +39,11 @@ class Import(msgspec.Struct, frozen=True):
     names: tuple[str, ...]
 
 
-class Epoch(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """One iteration over a `DataLoader`. It is reported at its first batch, and again at its last."""
+class LoaderPass(msgspec.Struct, frozen=True, kw_only=True, tag=True):
+    """One pass over a `DataLoader`. It is reported at its first batch, and again at its last."""
 
     number: int
-    """Counts the iterations over all loaders of the rank, including those for validation."""
+    """Counts the passes over all loaders of the rank, including those for validation."""
     dataset_size: int | None
     """None for an `IterableDataset`."""
     subset: tuple[int, ...] | None
@@ -47,7 +59,7 @@ class Epoch(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 class Batch(msgspec.Struct, frozen=True, kw_only=True):
     """What a loader has delivered at once."""
 
-    epoch: int
+    loader_pass: int
     position: int
     indices: tuple[int, ...] | None
     """The index of each sample in the dataset below all `Subset`s. None if the dataset has no integer indices."""
@@ -75,7 +87,10 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """The digest of each global random generator that was drawn from since the previous step, by its module."""
     gradient: str
     gradient_sketch: tuple[str, ...]
-    """A random projection of the gradient, which nearly keeps distances. Hexadecimal, since JSON has no NaN."""
+    """A random projection of the gradient, which nearly keeps distances. Hexadecimal, since JSON has no NaN.
+
+    Parameters of equal size share their projection, so it cannot tell if their gradients are swapped.
+    """
     epsilon: float
     """The machine epsilon of the least precise type in the forward pass."""
     batches: tuple[Batch, ...]
@@ -100,7 +115,7 @@ class Raised(msgspec.Struct, frozen=True, tag=True):
     description: str
 
 
-Record = Epoch | Step | Waiting | Raised
+Record = LoaderPass | Step | Waiting | Raised
 
 
 @dataclass
@@ -108,14 +123,14 @@ class RankLog:
     """What one rank has reported in one attempt."""
 
     steps: list[Step] = field(default_factory=list)
-    epochs: dict[int, Epoch] = field(default_factory=dict)
+    passes: dict[int, LoaderPass] = field(default_factory=dict)
 
-    def add(self, record: Epoch | Step) -> None:
+    def add(self, record: LoaderPass | Step) -> None:
         """Keep a record."""
         if isinstance(record, Step):
             self.steps.append(record)
         else:
-            self.epochs[record.number] = record
+            self.passes[record.number] = record
 
 
 Logs = list[RankLog]

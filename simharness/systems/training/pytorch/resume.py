@@ -1,17 +1,17 @@
 """The claim that an interrupted job takes the steps of the uninterrupted run.
 
-A script does not tell us its step number. So we find the place of an attempt by the weights before
-its first step, and compare the following steps one by one.
+A script does not tell us its step number. So the weights before an attempt's first step tell us how
+many steps it has *skipped* thanks to a checkpoint, and we compare the following steps one by one.
 
 With one or two ranks, each step must be equal bit for bit. With more, the order in which gradients
 are summed depends on DDP's buckets, which it rearranges after the first step of each attempt. A
-restart then changes the rounding, so the gradients need only agree within a tolerance. That is why an
-attempt may also continue from weights that only an earlier attempt had.
+restart then changes the rounding. From the first step whose gradient is rounded differently, weights
+and optimizer states are no longer compared, and gradients need only agree within a tolerance. A later
+attempt may then continue from weights that only an earlier attempt had.
 """
 
 from collections import defaultdict
 from collections.abc import Sequence
-from operator import itemgetter
 from typing import Final
 
 from simharness.systems.training.pytorch.gradients import (
@@ -28,10 +28,6 @@ from simharness.systems.training.pytorch.verdicts import ClaimFailedError, Incon
 _MAX_EXACT_RANKS: Final = 2
 """A sum of two numbers does not depend on their order."""
 _SHOWN_SAMPLES: Final = 8
-_ROUNDING_MAY_HAVE_GROWN: Final = (
-    "that of the uninterrupted run. With more than two ranks a restart changes the rounding, "
-    "and the steps since may have amplified that. Use two ranks, or fewer steps"
-)
 
 
 def check_resumes(attempts: Sequence[Logs], uninterrupted: Logs) -> list[int | None]:
@@ -42,24 +38,27 @@ def check_resumes(attempts: Sequence[Logs], uninterrupted: Logs) -> list[int | N
     """
     history = _History(uninterrupted)
     skips: list[int | None] = []
-    ends: dict[int, int] = {}
+    last_steps: dict[int, int] = {}  # of each rank, in the latest attempt that has taken any
     for logs in attempts:
-        skipped = {rank: history.add(rank, log.steps) for rank, log in enumerate(logs) if log.steps}
-        skips.append(min(skipped.values(), default=None))
-        ends = {rank: count + len(logs[rank].steps) for rank, count in skipped.items()} or ends
+        skipped_by_rank = {rank: history.add(rank, log.steps) for rank, log in enumerate(logs) if log.steps}
+        skips.append(min(skipped_by_rank.values(), default=None))
+        if skipped_by_rank:
+            last_steps = {rank: skipped + len(logs[rank].steps) for rank, skipped in skipped_by_rank.items()}
+
+    must_finish = list(range(len(uninterrupted)))
     if skips[-1] is None:
         # The last attempt has found nothing left to do. One rank may have saved after the others had died.
-        ends = dict([max(ends.items(), key=itemgetter(1), default=(0, 0))])
-    else:
-        ends = {rank: ends.get(rank, 0) for rank in range(len(uninterrupted))}
-    for rank, end in ends.items():
-        _check_end(end, len(uninterrupted[rank].steps), f"rank {rank}: ")
+        must_finish = [max(must_finish, key=lambda rank: last_steps.get(rank, 0))]
+    for rank in must_finish:
+        _check_end(rank, last_steps.get(rank, 0), len(uninterrupted[rank].steps))
     return skips
 
 
-def _check_end(end: int, expected: int, prefix: str = "") -> None:
-    if end != expected:
-        raise ClaimFailedError(f"{prefix}the job ends after step {end}, but without a crash after step {expected}")
+def _check_end(rank: int, last_step: int, expected: int) -> None:
+    if last_step != expected:
+        raise ClaimFailedError(
+            f"rank {rank} ends after step {last_step}; the uninterrupted run ends after step {expected}"
+        )
 
 
 class _History:
@@ -69,8 +68,8 @@ class _History:
         self._expected = [log.steps for log in uninterrupted]
         self._may_round = len(uninterrupted) > _MAX_EXACT_RANKS
         self._exact_steps = max(map(len, self._expected))
-        """The steps up to this one begin in exactly the state of the uninterrupted run."""
-        self._places: defaultdict[str, set[int]] = defaultdict(set)
+        """The first step in which any rank has rounded differently, or the last step. Only later ones begin in another state."""
+        self._skips_by_weights: defaultdict[str, set[int]] = defaultdict(set)
         """For the weights that any rank has had: after how many steps."""
         for steps in self._expected:
             self._note_weights(steps, skipped=0)
@@ -78,7 +77,7 @@ class _History:
     def add(self, rank: int, steps: Sequence[Step]) -> int:
         """Check the steps of one rank in one attempt. Return how many steps it has skipped."""
         errors = []
-        for skipped in self.places_of(steps[0], rank):
+        for skipped in self.possible_skips(steps[0], rank):
             try:
                 self._exact_steps = self._compare(steps, skipped, rank)
             except (ClaimFailedError, InconclusiveError) as error:
@@ -88,24 +87,24 @@ class _History:
                 return skipped
         raise errors[0]
 
-    def places_of(self, first: Step, rank: int) -> list[int]:
+    def possible_skips(self, first: Step, rank: int) -> list[int]:
         """Return the numbers of skipped steps that fit the weights of an attempt's first step, the likeliest first.
 
         Several may fit, if a learning rate is zero or the job has several optimizers.
         """
         expected = self._expected[rank]
-        if first.weights_before not in self._places:
+        if first.weights_before not in self._skips_by_weights:
             raise ClaimFailedError(f"rank {rank}: the job continues from weights that it has never had")
 
         def unlikeliness(skipped: int) -> tuple[bool, int]:
             return skipped >= len(expected) or expected[skipped].optimizer_state != first.optimizer_state, skipped
 
-        return sorted(self._places[first.weights_before], key=unlikeliness)
+        return sorted(self._skips_by_weights[first.weights_before], key=unlikeliness)
 
     def _note_weights(self, steps: Sequence[Step], skipped: int) -> None:
         for number, step in enumerate(steps, skipped + 1):
-            self._places[step.weights_before].add(number - 1)
-            self._places[step.weights_after].add(number)
+            self._skips_by_weights[step.weights_before].add(number - 1)
+            self._skips_by_weights[step.weights_after].add(number)
 
     def _compare(self, steps: Sequence[Step], skipped: int, rank: int) -> int:
         """Compare steps with the uninterrupted run, and return the new value of `_exact_steps`."""
@@ -116,19 +115,23 @@ class _History:
                 raise ClaimFailedError(f"{where}: the uninterrupted run has ended after step {number - 1}")
             expected = self._expected[rank][number - 1]
             is_exact = number <= exact_steps
+            has_same_bits = step.gradient == expected.gradient
+            is_same_gradient = has_same_bits or (self._may_round and gradient_difference(step, expected) is None)
+
             differences = _causes(step, expected, is_exact=is_exact)
-            if not differences and step.gradient != expected.gradient:
-                beyond_rounding = gradient_difference(step, expected)
-                if beyond_rounding or not self._may_round:
-                    differences = _gradient_causes(step, expected)
-                    if not (differences or is_exact):
-                        raise InconclusiveError(f"{where}: the gradient {beyond_rounding} {_ROUNDING_MAY_HAVE_GROWN}")
-                    differences = differences or ["the gradient, although its weights and samples are the same"]
-                exact_steps = min(exact_steps, number)
+            if not (differences or is_same_gradient):
+                differences = _gradient_causes(step, expected)
             if not differences and is_exact:
-                differences = _effects(step, expected, rank)
+                differences = _effects(step, expected, rank, is_same_gradient=is_same_gradient)
             if differences:
                 raise ClaimFailedError(f"{where} differs from the uninterrupted run in {'; and in '.join(differences)}")
+            if not is_same_gradient:
+                raise InconclusiveError(
+                    f"{where} differs from the uninterrupted run in the gradient. With more than two ranks a restart "
+                    "changes the rounding, and the steps since may have amplified that. Use two ranks, or fewer steps"
+                )
+            if not has_same_bits:
+                exact_steps = min(exact_steps, number)
         return exact_steps
 
 
@@ -147,7 +150,7 @@ def _causes(step: Step, expected: Step, *, is_exact: bool) -> list[str]:
 
 
 def _gradient_causes(step: Step, expected: Step) -> list[str]:
-    """Name what may explain another gradient. A generator can also differ harmlessly, as when only a loader draws from it."""
+    """Name what may explain a different gradient. A generator can also differ harmlessly, as when only a loader draws from it."""
     causes = []
     if generators := [name for name, state in expected.random_state.items() if step.random_state.get(name) != state]:
         causes.append(f"the random state of `{'` and `'.join(generators)}`")
@@ -156,8 +159,10 @@ def _gradient_causes(step: Step, expected: Step) -> list[str]:
     return causes
 
 
-def _effects(step: Step, expected: Step, rank: int) -> list[str]:
+def _effects(step: Step, expected: Step, rank: int, *, is_same_gradient: bool) -> list[str]:
     """Name the differences in the result of a step that has begun in the same state."""
+    if not is_same_gradient:
+        return ["the gradient, although its weights and samples are the same"]
     if step.gradient == expected.gradient and step.weights_after != expected.weights_after:
         return ["the update, although its gradient and optimizer state are the same"]
     # The other ranks may lose their own statistics, because DDP gives them those of rank 0.
@@ -185,12 +190,12 @@ def check_resumes_resized(resumed: Logs, uninterrupted: Logs, resized: Logs) -> 
     steps = global_steps(resumed)
     if not steps:
         raise ClaimFailedError(f"the job takes no step after the restart, so it never reaches step {len(expected)}")
-    skipped = _History(uninterrupted).places_of(steps[0][0], rank=0)[0]
+    skipped = _History(uninterrupted).possible_skips(steps[0][0], rank=0)[0]
     for number, (step, reference) in enumerate(zip(steps, expected[skipped:], strict=False), skipped + 1):
         for rank in range(len(step)):
             if difference := _resized_difference(step, rank, reference, is_first=number == skipped + 1):
                 raise ClaimFailedError(f"step {number}, rank {rank} differs from the uninterrupted run in {difference}")
-    _check_end(skipped + len(steps), len(expected))
+    _check_end(0, skipped + len(steps), len(expected))
     return skipped
 
 
@@ -208,7 +213,7 @@ def _resized_difference(step: GlobalStep, rank: int, expected: GlobalStep, *, is
         return "the optimizer state"
     difference = gradient_difference(own, expected[0])
     if difference and why_not_comparable(step, expected) is None:
-        return f"the gradient, which {difference} that run's"
+        return f"the gradient: {difference}"
     return None
 
 
@@ -226,5 +231,5 @@ def _require_same_batches(expected: Sequence[GlobalStep], resized: Sequence[Glob
             raise InconclusiveError(f"we cannot see the samples of step {number}: they come from no DataLoader")
         if _samples(step) != _samples(other):
             raise InconclusiveError(
-                f"even without a crash, step {number} has other samples with the other number of ranks"
+                f"even without a crash, step {number} has different samples with the other number of ranks"
             )

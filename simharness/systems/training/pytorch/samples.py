@@ -1,17 +1,17 @@
 """The claims that each sample counts once in an epoch, and that a shuffled order changes between epochs.
 
-An *epoch* of the job is the nth iteration of each rank over a dataset, among the iterations whose
-batches have counted. Samples are known by their indices, so duplicate rows and augmentation do not matter.
+A sample *counts* if it contributes to the gradient of a step. An *epoch* of the job is the nth pass of
+each rank over a dataset, among the passes whose samples have counted.
+Samples are known by their indices, so duplicate rows and augmentation do not matter.
 """
 
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise, zip_longest
 from typing import Final, NamedTuple
 
 from simharness.search.coverage.fault_coverage import counted
-from simharness.systems.training.pytorch.records import Batch, Epoch, Logs, RankLog
+from simharness.systems.training.pytorch.records import Batch, LoaderPass, Logs, RankLog
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError, NotApplicableError
 
 _MIN_SHUFFLED: Final = 10
@@ -31,7 +31,7 @@ class _Use(NamedTuple):
 class _RankEpoch:
     """The share of one rank in an epoch."""
 
-    loader: Epoch
+    loader: LoaderPass
     uses: list[_Use]
     batch_size: int
 
@@ -153,7 +153,7 @@ def _epochs_by_dataset(logs: Logs) -> list[list[_JobEpoch]]:
     """Return the epochs over each dataset. A script may rebuild a dataset for each epoch, so we know it by its size."""
     shares_by_rank = [list(_shares_of(rank, log)) for rank, log in enumerate(logs)]
     sizes_by_rank = [list(dict.fromkeys(share.loader.dataset_size for share in shares)) for shares in shares_by_rank]
-    if any(Counter(sizes) != Counter(sizes_by_rank[0]) for sizes in sizes_by_rank):
+    if any(set(sizes) != set(sizes_by_rank[0]) for sizes in sizes_by_rank):
         raise InconclusiveError(
             "the datasets of the ranks differ in size, so we cannot tell what an epoch should contain"
         )
@@ -168,14 +168,14 @@ def _epochs_by_dataset(logs: Logs) -> list[list[_JobEpoch]]:
 def _shares_of(rank: int, log: RankLog) -> Sequence[_RankEpoch]:
     shares: dict[int, _RankEpoch] = {}
     for step_number, batch in _counted_batches(rank, log):
-        loader = log.epochs[batch.epoch]
+        loader = log.passes[batch.loader_pass]
         if loader.dataset_size is None or batch.indices is None:
             raise InconclusiveError("the dataset has no length or no integer indices, like an `IterableDataset`")
         if batch.is_split:
             raise InconclusiveError(
                 f"step {step_number}, rank {rank}: the script trains on slices of its loader's batch"
             )
-        share = shares.setdefault(batch.epoch, _RankEpoch(loader, [], len(batch.indices)))
+        share = shares.setdefault(batch.loader_pass, _RankEpoch(loader, [], len(batch.indices)))
         samples = zip_longest(batch.indices, batch.contents[: len(batch.indices)], fillvalue="")
         share.uses += [_Use(step_number, rank, int(index), str(content)) for index, content in samples]
     return list(shares.values())
@@ -186,7 +186,7 @@ def _counted_batches(rank: int, log: RankLog) -> Iterator[tuple[int, Batch]]:
     optimizers_by_batch: dict[tuple[int, int], set[int]] = {}
     for number, step in enumerate(log.steps, 1):
         for batch in step.batches:
-            optimizers = optimizers_by_batch.setdefault((batch.epoch, batch.position), set())
+            optimizers = optimizers_by_batch.setdefault((batch.loader_pass, batch.position), set())
             if step.optimizer in optimizers:
                 raise InconclusiveError(
                     f"step {number}, rank {rank}: the script trains again on a batch that it has kept"

@@ -27,9 +27,9 @@ from simharness.systems.training.pytorch.runner.crashes import Crash, Position
 from simharness.systems.training.pytorch.runner.runs import Runner
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError, NotApplicableError
 
-_MAX_EXAMPLES: Final = 40
-"""For the single crashes of one property. Each costs two starts of the job."""
-_SINGLES_PER_PAIR: Final = 5
+_SINGLES: Final = 40
+_PAIRS: Final = 5
+"""The default numbers of examples of a property with one crash, and with two. Each crash costs a start of the job."""
 
 
 class _Test:
@@ -117,12 +117,15 @@ class _Test:
     def _limits(self, single_count: int, *, with_pairs: bool) -> Limits:
         options = self._options
         stopwatch = self._session.observer.stopwatch
-        maximum = options.examples or options.profile.examples(_MAX_EXAMPLES)
-        is_open_ended = options.seconds or (options.all_faults and not options.examples)
-        singles = single_count if is_open_ended else min(single_count, maximum)
-        pairs = max(1, singles * maximum // _MAX_EXAMPLES // _SINGLES_PER_PAIR)
-        if options.seconds or options.examples:
-            pairs = single_count**2 if options.seconds else maximum - singles
+        if options.seconds:
+            singles = single_count
+            pairs = single_count**2
+        elif options.examples:
+            singles = min(single_count, options.examples)
+            pairs = options.examples - singles
+        else:
+            singles = single_count if options.all_faults else min(single_count, options.profile.examples(_SINGLES))
+            pairs = options.profile.examples(_PAIRS)
         shrink_seconds = (options.shrink_seconds or 0) if options.profile.shrinks else 0
         return Limits(
             singles=singles,

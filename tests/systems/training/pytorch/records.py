@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Any
 
-from simharness.systems.training.pytorch.records import Batch, Epoch, Logs, RankLog, Step
+from simharness.systems.training.pytorch.records import Batch, LoaderPass, Logs, RankLog, Step
 
 
 def step(number: int, **changes: Any) -> Step:
@@ -40,9 +40,11 @@ def log_of(epochs: Sequence[Sequence[int]], batch_size: int, size: int, **loader
     log = RankLog()
     settings = {"subset": None, "shuffles": True, "drops_last": False, "draws_freely": False, "is_complete": True}
     for number, indices in enumerate(epochs):
-        log.add(Epoch(number=number, dataset_size=size, **settings | loader))
+        log.add(LoaderPass(number=number, dataset_size=size, **settings | loader))
         for position, start in enumerate(range(0, len(indices), batch_size)):
             own = tuple(indices[start : start + batch_size])
-            batch = Batch(epoch=number, position=position, indices=own, contents=tuple(map(str, own)), is_random=False)
+            batch = Batch(
+                loader_pass=number, position=position, indices=own, contents=tuple(map(str, own)), is_random=False
+            )
             log.add(step(len(log.steps) + 1, batches=(batch,)))
     return log

@@ -24,7 +24,11 @@ def job(arguments: str, **settings) -> pytorch.Job:
         ("no_sampler", "train_sample_accounting", "step 1, rank 1: sample 20 counts again in epoch 1"),
         ("no_sync_always", "train_replicas_identical", "step 1, rank 1: the weights after it differ"),
         ("calls_module", "train_replicas_identical", "the gradient: it was not synchronised"),
-        ("accumulation_scale", ONE_WORKER, "step 1, rank 0: the gradient (norm ratio 0.50) is 50% off"),
+        (
+            "accumulation_scale",
+            ONE_WORKER,
+            "step 1, rank 0: the gradient differs from that of one worker: it is 50.00% off",
+        ),
         ("mean_of_means", ONE_WORKER, "step 1, rank 0: the gradient"),
         ("mean_of_means --layer dropout", ONE_WORKER, "step 1, rank 0: the gradient"),
         ("uneven_inputs", "train_progress", "does not finish, even without a crash"),

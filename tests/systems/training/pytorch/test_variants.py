@@ -49,6 +49,10 @@ def test_a_correct_script_passes_and_leaves_the_project_alone(
     assert files_of(project) == before
 
 
+def test_persistent_workers_have_epochs_too(judge: Judge, job: Declare) -> None:
+    assert judge(job("persistent_workers"), "train_sample_accounting", "train_epochs_shuffled") == {}
+
+
 def test_one_process_needs_no_launcher(judge: Judge, job: Declare) -> None:
     assert judge(job("needs_resume", ranks=1, resume=lambda saved: ["--resume", *saved.iterdir()])) == {}
 

@@ -23,7 +23,7 @@ from torch.utils.data.dataloader import _BaseDataLoaderIter
 from torch.utils.weak import WeakIdKeyDictionary
 
 from simharness.systems.training.pytorch.guest.digests import digest, random_states, tensors_in
-from simharness.systems.training.pytorch.records import Batch, Epoch
+from simharness.systems.training.pytorch.records import Batch, LoaderPass
 
 
 class _Fetched(NamedTuple):
@@ -37,21 +37,21 @@ class BatchTracker(TorchFunctionMode):  # type: ignore[misc]  # mypy does not re
     """Sees every torch function that the main thread calls, once `install` has run.
 
     Args:
-        report: Receives each epoch.
+        report: Receives each pass over a loader.
         before_loading: Called before a loader delivers a batch.
     """
 
-    def __init__(self, report: Callable[[Epoch], None], before_loading: Callable[[], None]) -> None:
+    def __init__(self, report: Callable[[LoaderPass], None], before_loading: Callable[[], None]) -> None:
         super().__init__()
         self._report = report
         self._before_loading = before_loading
         self._marks: Any = WeakIdKeyDictionary()
         """The batches from which each tensor was computed."""
-        self._epochs: Any = WeakIdKeyDictionary()
-        """For each iterator of a loader: its epoch, and the number of batches that it has delivered."""
-        self._epoch_count = 0
+        self._passes: Any = WeakIdKeyDictionary()
+        """For each iterator of a loader: its pass, and the number of batches that it has delivered."""
+        self._pass_count = 0
         self.counted: set[Batch] = set()
-        """The batches that have counted. The probe clears this at each step, like the next two."""
+        """The batches that have counted. Like the next two, it covers the time since `begin_step`."""
         self.epsilon = 0.0
         self.has_batch_norm = False
 
@@ -60,32 +60,44 @@ class BatchTracker(TorchFunctionMode):  # type: ignore[misc]  # mypy does not re
         for fetcher in (fetch._MapDatasetFetcher, fetch._IterableDatasetFetcher):
             fetcher.fetch = _describing(fetcher.fetch)
         next_batch = _BaseDataLoaderIter.__next__
+        reset_iterator = _BaseDataLoaderIter._reset
 
         def deliver(iterator: Any) -> Any:
             self._before_loading()
             fetched = next_batch(iterator)
             return self._mark(iterator, fetched) if isinstance(fetched, _Fetched) else fetched
 
+        def reset(iterator: Any, *args: Any, **kwargs: Any) -> None:
+            self._passes.pop(iterator, None)  # with persistent workers, one iterator makes all passes
+            reset_iterator(iterator, *args, **kwargs)
+
         _BaseDataLoaderIter.__next__ = deliver
+        _BaseDataLoaderIter._reset = reset
         self.__enter__()
+
+    def begin_step(self) -> None:
+        """Forget what has happened in the previous step."""
+        self.counted.clear()
+        self.epsilon = 0.0
+        self.has_batch_norm = False
 
     def counted_batches(self) -> tuple[Batch, ...]:
         """Return the batches that have counted, in the order of their delivery. A whole batch hides its slices."""
         by_place: dict[tuple[int, int], Batch] = {}
-        for batch in sorted(self.counted, key=operator.attrgetter("epoch", "position", "is_split")):
-            by_place.setdefault((batch.epoch, batch.position), batch)
+        for batch in sorted(self.counted, key=operator.attrgetter("loader_pass", "position", "is_split")):
+            by_place.setdefault((batch.loader_pass, batch.position), batch)
         return tuple(by_place.values())
 
     def _mark(self, iterator: Any, fetched: _Fetched) -> Any:
-        if iterator not in self._epochs:
-            self._epochs[iterator] = (_describe_epoch(iterator, self._epoch_count), 0)
-            self._epoch_count += 1
-        epoch, position = self._epochs[iterator]
-        self._epochs[iterator] = (epoch, position + 1)
+        if iterator not in self._passes:
+            self._passes[iterator] = (_describe_pass(iterator, self._pass_count), 0)
+            self._pass_count += 1
+        loader_pass, position = self._passes[iterator]
+        self._passes[iterator] = (loader_pass, position + 1)
         is_complete = position + 1 == _length(iterator._index_sampler)
         if position == 0 or is_complete:
-            self._report(msgspec.structs.replace(epoch, is_complete=is_complete))
-        batch = msgspec.structs.replace(fetched.batch, epoch=epoch.number, position=position)
+            self._report(msgspec.structs.replace(loader_pass, is_complete=is_complete))
+        batch = msgspec.structs.replace(fetched.batch, loader_pass=loader_pass.number, position=position)
         for tensor in tensors_in(fetched.collated):
             self._marks[tensor] = frozenset([batch])
         return fetched.collated
@@ -157,7 +169,7 @@ def _describing(fetch_batch: Callable[[Any, Any], Any]) -> Callable[[Any, Any], 
         finally:
             fetcher.collate_fn = collate
         batch = Batch(
-            epoch=0,  # only the process that receives the batch knows these two
+            loader_pass=0,  # only the process that receives the batch knows these two
             position=0,
             indices=_base_indices(fetcher.dataset, keys if fetcher.auto_collation else [keys]),
             contents=tuple(contents),
@@ -180,7 +192,7 @@ def _base_indices(dataset: Any, keys: Any) -> tuple[int, ...] | None:
     return tuple(indices)
 
 
-def _describe_epoch(iterator: Any, number: int) -> Epoch:
+def _describe_pass(iterator: Any, number: int) -> LoaderPass:
     dataset = base = iterator._dataset
     while isinstance(base, data.Subset):
         base = base.dataset
@@ -199,7 +211,7 @@ def _describe_epoch(iterator: Any, number: int) -> Epoch:
         return any(getattr(sampler, setting, False) is True for sampler in samplers)
 
     is_random = isinstance(innermost, data.RandomSampler | data.WeightedRandomSampler)
-    return Epoch(
+    return LoaderPass(
         number=number,
         dataset_size=None if isinstance(base, data.IterableDataset) else _length(base),
         subset=None if keys is None else _base_indices(dataset, keys),

@@ -2,6 +2,7 @@
 
 import atexit
 import faulthandler
+import gc
 import io
 import os
 import random
@@ -61,9 +62,8 @@ def run_rank(request: StartRank, channel_descriptor: int, output: int, store_lis
 
     Probe(report, wait_for_runner, is_frozen=request.is_frozen).install()
     status = 0
-    script_globals = {}
     try:
-        script_globals = run_script(request.command, Path(request.project))
+        run_script(request.command, Path(request.project))
     except SystemExit as exit_request:
         status = _status_of(exit_request)
     except BaseException as error:  # noqa: BLE001  # as the interpreter does
@@ -71,7 +71,7 @@ def run_rank(request: StartRank, channel_descriptor: int, output: int, store_lis
         _print_traceback(error)
         status = 1
     with suppress(BaseException):  # a signal handler may raise; a fork must not return to the template's loop
-        _shut_down(script_globals)
+        _shut_down()
         if status == 0:
             wait_for_runner(is_at_exit=True)
     os._exit(status)
@@ -92,13 +92,14 @@ def _status_of(exit_request: SystemExit) -> int:
     return 1
 
 
-def _shut_down(script_globals: dict[str, Any]) -> None:
+def _shut_down() -> None:
     """Do the part of Python's exit that may write files. Freeing all of torch would take longer than the job."""
     threading._shutdown()  # type: ignore[attr-defined]  # private, so it has no stub
     atexit._run_exitfuncs()
-    for value in script_globals.values():
-        if isinstance(value, io.IOBase):
-            value.close()
+    for value in gc.get_objects():  # without those of the template, which are frozen
+        if issubclass(type(value), io.IOBase):
+            with suppress(ValueError):  # it is closed
+                value.flush()
     sys.stdout.flush()
     sys.stderr.flush()
 

@@ -23,7 +23,7 @@ from simharness.systems.training.pytorch.guest.digests import (
     untracked,
     whole,
 )
-from simharness.systems.training.pytorch.records import Epoch, Step
+from simharness.systems.training.pytorch.records import LoaderPass, Step
 
 _DROPOUTS: Final = ("dropout", "dropout1d", "dropout2d", "dropout3d", "alpha_dropout", "feature_alpha_dropout")
 _NOT_SETTINGS: Final = ("params", "param_names", "lr")
@@ -40,7 +40,7 @@ class Probe:
     """
 
     def __init__(
-        self, report: Callable[[Epoch | Step], None], before_step: Callable[[], None], *, is_frozen: bool
+        self, report: Callable[[LoaderPass | Step], None], before_step: Callable[[], None], *, is_frozen: bool
     ) -> None:
         self._report = report
         self._before_step = before_step
@@ -49,7 +49,6 @@ class Probe:
         self._optimizers: list[Any] = []
         self._is_in_model = False
         self._open_step: _OpenStep | None = None
-        """The step in progress. An optimizer that wraps another calls the hooks twice, and the outer one counts."""
 
         # Since the previous step:
         self._random_states: dict[str, str] | None = None
@@ -110,7 +109,8 @@ class Probe:
         return zero_and_forget
 
     def _begin_step(self, optimizer: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> None:
-        if self._open_step is not None and self._open_step.optimizer is not optimizer:
+        if self._open_step is not None:
+            self._open_step.inner_steps += 1
             return
         has_closure = any(map(callable, (*args[1:], *kwargs.values())))
         # `torch.distributed.checkpoint` creates the state of an optimizer with a step that has no gradient.
@@ -121,7 +121,10 @@ class Probe:
     @untracked
     def _end_step(self, optimizer: Any, _args: object, _kwargs: object) -> None:
         step = self._open_step
-        if step is None or step.optimizer is not optimizer:
+        if step is None:
+            return
+        if step.inner_steps:
+            step.inner_steps -= 1
             return
         self._open_step = None
         if not any(known is optimizer for known in self._optimizers):
@@ -153,9 +156,7 @@ class Probe:
         self._models = []
         self._inputs = []
         self._input_shapes = set()
-        self._tracker.counted.clear()
-        self._tracker.epsilon = 0.0
-        self._tracker.has_batch_norm = False
+        self._tracker.begin_step()
 
 
 class _OpenStep:
@@ -163,7 +164,8 @@ class _OpenStep:
 
     @untracked
     def __init__(self, optimizer: Any, *, has_closure: bool) -> None:
-        self.optimizer = optimizer
+        self.inner_steps = 0
+        """The calls of `step` that are in progress inside this one, as when an optimizer wraps another."""
         self.parameters = _parameters_of(optimizer)
         self.weights = [parameter.detach().clone() for parameter in self.parameters]
         groups = optimizer.param_groups

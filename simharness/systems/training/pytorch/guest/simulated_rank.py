@@ -11,7 +11,7 @@ import msgspec
 from simharness.systems.training.pytorch import cluster_protocol as protocol
 from simharness.systems.training.pytorch.guest.probe import Probe
 from simharness.systems.training.pytorch.guest.script import run_script
-from simharness.systems.training.pytorch.records import Epoch, Step
+from simharness.systems.training.pytorch.records import LoaderPass, Step
 
 _STEP_SECONDS: Final = 0.5
 """Computing takes no virtual time. Without this, the job would be over before most faults strike."""
@@ -22,11 +22,11 @@ def main() -> None:
     launch = msgspec.json.decode(os.environ[protocol.LAUNCH_VARIABLE], type=protocol.Launch)
     project = Path.cwd()
     os.chdir(launch.working_directory)
-    rank = int(os.environ["RANK"])
-    process = protocol.new_token()
+    token = protocol.new_token()
+    protocol.emit(protocol.RANK_STARTED, rank=int(os.environ["RANK"]), token=token)
 
-    def report(record: Epoch | Step) -> None:
-        protocol.emit(protocol.RECORD, rank=rank, process=process, record=msgspec.json.encode(record).decode())
+    def report(record: LoaderPass | Step) -> None:
+        protocol.emit(protocol.RECORD, token=token, record=msgspec.json.encode(record).decode())
 
     Probe(report, partial(time.sleep, _STEP_SECONDS), is_frozen=False).install()
     run_script(launch.command, project)

@@ -24,7 +24,7 @@ from simharness.processes.containment import notifications
 from simharness.processes.containment.confinement import signal_thread
 from simharness.search.coverage.fault_coverage import counted
 from simharness.support.child_process import real_seconds, socket_pair
-from simharness.support.errors import ArgumentError, UnavailableError
+from simharness.support.errors import ArgumentError, OutsideError, UnavailableError
 from simharness.systems.training.pytorch.records import Logs, Raised, RankLog, Record, Waiting
 from simharness.systems.training.pytorch.runner import file_calls
 from simharness.systems.training.pytorch.runner.crashes import Crash, FileChange, Point, Position, Signal
@@ -50,7 +50,7 @@ class Attempt:
     logs: Logs
     points: list[list[Point]]
     outputs: list[str] = field(default_factory=list)
-    struck: dict[int, Point] = field(default_factory=dict)
+    held_at: dict[int, Point] = field(default_factory=dict)
     """The point at which the crash has found each victim. Empty if no rank got that far."""
     error: str | None = None
     """Why the attempt did not finish, unless the crash is the reason."""
@@ -125,7 +125,10 @@ def _start_rank(
     pid = int(template.receive())
     _, listeners, _, _ = socket.recv_fds(channel, 1, maxfds=1)  # type: ignore[arg-type]  # the C class has `recvmsg` too
     if not listeners:
-        raise UnavailableError("the ranks of a job need Linux 5.7 or later, with seccomp notifications")
+        printed = output.read_text(errors="replace")
+        if printed:
+            raise OutsideError(f"rank {number} has ended before its script began. It printed:\n{printed}")
+        raise UnavailableError("a job needs Linux 5.7 or later, with seccomp notifications and a ptrace_scope below 2")
     resources.callback(os.close, listeners[0])
     rank = _Rank(number, template, pid, channel, listeners[0])
     resources.callback(rank.send_signal, signal.SIGKILL)
@@ -139,7 +142,7 @@ class _Supervisor:
         self._ranks = ranks
         self._workspace = workspace
         self._crash = crash
-        """None once it has struck."""
+        """None once it has held_at."""
         self._timeout_seconds = timeout_seconds
         self._last_step_s = real_seconds()
         self._attempt = Attempt([RankLog() for _ in ranks], [[] for _ in ranks])
@@ -151,15 +154,16 @@ class _Supervisor:
             self._watch(rank.template.channel.fileno(), partial(self._read_status, rank))
 
     def run(self) -> Attempt:
+        """Let the ranks run until a victim is held, strike, wait for the first rank to fail, and end the rest."""
         attempt = self._attempt
         crash = self._crash
-        self._serve_until(lambda: bool(attempt.struck) or self._is_over())
-        if crash is not None and attempt.struck:
+        self._serve_until(lambda: bool(attempt.held_at) or self._is_over())
+        if crash is not None and attempt.held_at:
             self._settle()
             self._strike(crash)
             self._serve_until(self._is_over)
-        # Read this first. The errors of the other ranks follow from the first, or from our own signals.
-        error, failed_rank = (None, None) if attempt.struck else (attempt.error, attempt.failed_rank)
+        # Save the error before our own signals cause more. After a crash, the other ranks are expected to fail.
+        error, failed_rank = (None, None) if attempt.held_at else (attempt.error, attempt.failed_rank)
         if not self._is_over():
             error = self._describe_hang()
 
@@ -187,7 +191,7 @@ class _Supervisor:
         for rank in waiting:
             signal_thread(rank.pid, rank.pid, STACK_SIGNAL)
         self._settle()
-        after_signal = " after the signal" if self._attempt.struck else ""
+        after_signal = " after the signal" if self._attempt.held_at else ""
         lines = [f"it neither steps nor exits{after_signal} for {self._timeout_seconds} s (`timeout_seconds`)"]
         for rank in waiting:
             _title, *frames = stack_file(self._workspace.temporary, rank.pid).read_text().splitlines() or [""]
@@ -313,7 +317,7 @@ class _Supervisor:
         self._attempt.points[rank.number].append(point)
         crash = self._crash
         if crash is not None and crash.rank in (None, rank.number) and point.position.order >= crash.position.order:
-            self._attempt.struck.setdefault(rank.number, point)
+            self._attempt.held_at.setdefault(rank.number, point)
             rank.releases.append(release)
             return
         with suppress(OSError):  # the rank has been killed

@@ -5,7 +5,7 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from importlib.util import find_spec
-from pathlib import Path, PurePath
+from pathlib import Path
 from typing import Final
 
 from simharness.support.errors import UnavailableError
@@ -41,7 +41,7 @@ class Runner:
                     arguments += restart_arguments(self.job.resume, workspace.checkpoints)
                 attempt = self._attempt(workspace, ranks, arguments, crash=crash, number=len(attempts))
                 attempts.append(attempt)
-                if crash is None or attempt.error or not attempt.struck:
+                if crash is None or attempt.error or not attempt.held_at:
                     break
                 ranks = crash.restart_ranks or self.job.ranks
         return attempts
@@ -64,7 +64,8 @@ class Runner:
             env = {**os.environ, **job.environment()}
             workspace = Workspace(Path(root).resolve(), self._project, job.checkpoints, job.writable, env)
             # A script may find its checkpoints through `Path(__file__).resolve()`, which follows a link.
-            workspace.copy(PurePath(self._command.target))
+            for name in self._command.source_files():
+                workspace.copy(Path(os.path.normpath(self._project / name)))
             yield workspace
 
     def _attempt(

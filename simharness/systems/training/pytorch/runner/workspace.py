@@ -1,7 +1,8 @@
 """The files of one run: a private view of the user's project, with an empty checkpoint directory.
 
-The view begins as a directory of symbolic links to the project's entries, so its cost does not grow
-with the project. Just before the script changes something behind a link, `admit` replaces the link
+The view mirrors the whole file system, so that a path such as `../data` works. It has real directories
+only on the way to the project, and symbolic links for all their entries, so it is cheap whatever the project's size.
+Just before the script changes something behind a link, `admit` replaces the link
 with a copy. It refuses any change that would still reach a real file of the user.
 """
 
@@ -13,6 +14,7 @@ from typing import Final
 
 from simharness.processes.containment.confinement import LIBC, NUMBERS
 from simharness.processes.containment.write_access import Change, WriteAccess
+from simharness.support.errors import OutsideError
 from simharness.systems.training.pytorch.runner.file_calls import FileCall
 
 _CACHE_VARIABLES: Final = ("XDG_CACHE_HOME", "HF_HOME", "TORCH_HOME", "TORCHINDUCTOR_CACHE_DIR")
@@ -40,39 +42,46 @@ class Workspace:
         self, root: Path, project: Path, checkpoints: str | None, writable: Sequence[str], env: dict[str, str]
     ) -> None:
         self._root = root
-        self._real_project = project
         self._files = root / "files"
-        self.project = self._files / "project"
+        self._view = self._files / "view"
+        self.project = self._view / project.relative_to("/")
         self.temporary = root / "tmp"
         """The script's TMPDIR."""
         self._files.mkdir()
         self.temporary.mkdir()
-        _link_entries(project, self.project)
+        _link_entries(Path("/"), self._view)
+        self.copy(project)
 
         self.working_directory = self.project
         self.checkpoints = self._files / "checkpoints"
+        self._own_checkpoints: Path | None = None
         if checkpoints is not None and PurePath(checkpoints).parts:
+            self._own_checkpoints = project.joinpath(checkpoints).resolve()
             self.checkpoints = self.project / checkpoints
-            self.copy(PurePath(checkpoints).parent)
+            self.copy(project.joinpath(checkpoints).parent)
             self.checkpoints.unlink(missing_ok=True)  # the link to the user's own checkpoints
         elif checkpoints is not None:
             self.working_directory = self.checkpoints
         self.checkpoints.mkdir(parents=True)
 
-        caches = [env[name] for name in _CACHE_VARIABLES if env.get(name)]
-        self._writable = tuple(
-            str(project.joinpath(Path(path).expanduser()).resolve()) for path in (*writable, *caches, *_ALWAYS_WRITABLE)
-        )
-        self._own_checkpoints = None if checkpoints is None else project.joinpath(checkpoints).resolve()
+        def real(path: str) -> Path:
+            return project.joinpath(Path(path).expanduser()).resolve()
 
-    def copy(self, relative: PurePath) -> None:
-        """Replace the links on a path in the project with copies. The entries of a copied directory are links again."""
-        link = self.project
-        real = self._real_project
-        for name in relative.parts:
-            link /= name
-            real /= name
-            if not (link.is_symlink() and link.readlink() == real and real.exists()):
+        caches = [
+            real(path) for path in (*_ALWAYS_WRITABLE, *(env[name] for name in _CACHE_VARIABLES if env.get(name)))
+        ]
+        allowed = [*map(real, writable), *(cache for cache in caches if not project.is_relative_to(cache))]
+        self._writable = tuple(map(str, allowed))
+
+    def copy(self, real_path: Path) -> None:
+        """Replace the links on the way to a real file with copies. The entries of a copied directory are links again.
+
+        Raises:
+            OutsideError: If the file system of the temporary directory cannot do that.
+        """
+        for real in (*reversed(real_path.parents), real_path):
+            link = self._view / real.relative_to("/")
+            if not (link.is_symlink() and link.readlink() == real and (real.is_dir() or real.is_file())):
                 continue
             copy = self._root / "copy"
             if real.is_dir():
@@ -82,7 +91,7 @@ class Workspace:
             # Another rank may be reading there, so the name must never be missing.
             paths = (_AT_FDCWD, bytes(copy), _AT_FDCWD, bytes(link))
             if LIBC.syscall(NUMBERS["renameat2"], *paths, _RENAME_EXCHANGE) != 0:
-                raise ForbiddenChangeError(real)
+                raise OutsideError(f"cannot exchange two names in {self._root}. Set TMPDIR to a local file system")
             copy.unlink()
 
     def admit(self, call: FileCall) -> Path | None:
@@ -98,14 +107,18 @@ class Workspace:
     def _admit_path(self, thread: int, path: str, change: Change) -> Path:
         access = WriteAccess(thread, (str(self._root), *self._writable))
         follow = change is Change.CONTENT
+
+        def is_forbidden(target: Path) -> bool:
+            is_users_checkpoint = self._own_checkpoints is not None and target.is_relative_to(self._own_checkpoints)
+            return is_users_checkpoint or bool(access.objection_to_resolved(str(target), change))
+
         target = Path(access.resolve(path, follow=follow))
-        if target.is_relative_to(self._real_project) and access.objection_to_resolved(str(target), change):
-            self.copy(target.relative_to(self._real_project))
+        # An absolute path does not lead through the view, so a copy would not help.
+        is_in_view = path.startswith(("/proc/", f"{self._view}/"))
+        if is_in_view and is_forbidden(target):
+            self.copy(target)
             target = Path(access.resolve(path, follow=follow))
-        is_users_checkpoint = self._own_checkpoints is not None and target.is_relative_to(self._own_checkpoints)
-        if (is_users_checkpoint and not target.is_relative_to(self._root)) or access.objection_to_resolved(
-            str(target), change
-        ):
+        if is_forbidden(target):
             raise ForbiddenChangeError(target)
         return target
 

@@ -60,6 +60,8 @@ loader = data.DataLoader(
     8 // world,
     sampler=data.RandomSampler(Rows(), replacement=True) if has("replacement") else sampler,
     drop_last=has("drop_last"),
+    num_workers=int(has("persistent_workers")),
+    persistent_workers=has("persistent_workers"),
 )
 
 checkpoint = Path(__file__).resolve().parent / "saved" / "last.pt"

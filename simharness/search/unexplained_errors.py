@@ -1,11 +1,12 @@
 """Choose the program error that heads the report of a scenario file.
 
-Only a service test excuses errors. In other runs, every unhandled error fails the assertion "no
+Only a service test ignores the errors that a fault explains. In other runs, every unhandled error fails the assertion "no
 program fails", which cites the first. That is often a harmless lost connection during a fault, and
 the bug shows only later. So a report begins with the first error that no fault explains.
 
-An error counts as *explained* if a service test would have excused it, assuming that all peers talk
-to each other. This is a guess, so it changes only the report, and never the stored verdict.
+An error counts as *explained* if it is an outage error soon after a fault that can cause it, by the
+rules of `service_rules/outages.py`. We assume that all peers talk to each other, and ignore disk corruption.
+This is a guess, so it changes only the report, and never the stored verdict.
 """
 
 from itertools import pairwise
@@ -27,7 +28,7 @@ def mark_explained(trace: Trace) -> list[Event]:
     if trace.scenario.test is not None or not failures:
         return events
     outages = Outages(trace.scenario)
-    for peer, other in pairwise(trace.scenario.peers):
+    for peer, other in pairwise(trace.scenario.peers):  # a chain is enough, because indirect contacts count
         outages.add_contact(peer.id, other.id)
     mutations = trace.applied_mutations()
     explained = {
