@@ -1,5 +1,6 @@
 """`properties`, which turns a job into pytest tests that run its ranks as plain processes."""
 
+import os
 import shlex
 import sys
 from collections.abc import Callable, Collection, Sequence
@@ -41,7 +42,7 @@ class _Test:
         self._job = references.runner.job
         self._name = request.node.name
         self._node_id = request.node.nodeid
-        self._path = request.path
+        self._file = os.path.relpath(request.path, request.config.invocation_params.dir)
         load_session_hooks(request.config)
         self._session = session_options.current()
         self._options = with_search_seed(self._session.options, OwnSettings())
@@ -159,9 +160,7 @@ class _Test:
     def _report(self, example: Example, saved: SavedFailure) -> ClaimFailedError:
         result = self._examples.result_of(example)
         _, separator, names = self._node_id.partition("::")
-        command = shlex.join(
-            ("pytest", f"{self._session.test_file or self._path}{separator}{names}", *self._options.words())
-        )
+        command = shlex.join(("pytest", f"{self._file}{separator}{names}", *self._options.words()))
         lines = [describe_failure(example, result), f"replay: {command}"]
         if saved.save(example, result):
             lines.append(f"output of the ranks: {self._options.artefacts}/training/{saved.directory.name}/")
