@@ -86,7 +86,7 @@ class Cluster:
         self._machines = machines
         self._is_elastic = elastic
         self._claims = {name: check for name, check in _CLAIMS.items() if name not in without}
-        self._checkpoints = job.checkpoints if PurePath(job.checkpoints).parts else _EMPTY_DIRECTORY
+        self._checkpoints = str(PurePath(job.checkpoints)) if PurePath(job.checkpoints).parts else _EMPTY_DIRECTORY
         self._volumes = [protocol.ORDERS, self._checkpoints] if machines > 1 else [protocol.ORDERS]
         project = project_of(job, sys._getframe(1).f_globals.get("__file__", "./module"))  # noqa: SLF001  # the caller's file
         self.system: sim.ServiceSystem = sim.system(
@@ -101,7 +101,11 @@ class Cluster:
     def _service(self, project: Path, *, faults: bool) -> sim.Service:
         job = self._job
         imports = leading_imports(job.parsed_command(), project)
-        own_disk: dict[str, Any] = {"files": {self._checkpoints: ""}} if self._machines == 1 else {}
+        own_disk: dict[str, Any] = {}
+        if self._machines == 1 and self._checkpoints == _EMPTY_DIRECTORY:
+            own_disk["files"] = {_EMPTY_DIRECTORY: ""}
+        elif self._machines == 1:  # only the peer's view of the project changes
+            own_disk["setup"] = [["rm", "-rf", "--", self._checkpoints], ["mkdir", "-p", "--", self._checkpoints]]
         return sim.service(
             self._launcher_command,
             replicas=self._machines,
@@ -113,7 +117,7 @@ class Cluster:
             writable=list(job.writable),
             preload=[f"{_GUEST}.simulated_rank", *dict.fromkeys(imported.module for imported in imports)],
             # These only say that a worker has ended, or that the scheduler has stopped the launch.
-            tolerate=["ChildFailedError", "SignalException", "exit signal 15"],
+            tolerate=["ChildFailedError", "SignalException", "exit signal 15", "exit signal 9"],
             **own_disk,
         )
 

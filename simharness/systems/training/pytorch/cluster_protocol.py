@@ -24,6 +24,8 @@ LAUNCHER_FINISHED: Final = "TrainLauncherFinished"
 """Two event kinds with the field `token`. The second means that `torchrun` has succeeded."""
 RANK_STARTED: Final = "TrainRankStarted"
 """The event kind for the start of a rank's process. It has the `rank`, and a `token` for the process."""
+RANK_FINISHED: Final = "TrainRankFinished"
+"""The event kind for a script that has ended without an error."""
 RECORD: Final = "TrainRecord"
 """The event kind for a record of the probe. It has the process's `token`, and the `record` as JSON."""
 

@@ -9,8 +9,11 @@ Each example runs at most once. Real processes need not repeat exactly, and a fa
 seen stays a failure.
 """
 
+import re
+from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import cached_property
 from itertools import pairwise
 from random import Random
 from typing import Final, NamedTuple
@@ -39,6 +42,9 @@ class Result(NamedTuple):
     skips: list[int | None]
     """The number of steps that each attempt has skipped, if that is known."""
     error: ClaimFailedError | InconclusiveError | None
+
+
+Judge = Callable[[Example], Result]
 
 
 class Limits(NamedTuple):
@@ -76,10 +82,22 @@ class Examples:
 
     def __init__(self, references: References) -> None:
         self._references = references
-        self._results: dict[Example, Result] = {}
+        self._runs: dict[Example, list[Attempt]] = {}
 
-    def result_of(self, example: Example) -> Result:
-        """Return the result of an example. This may run it, and one more example that shows what the job had saved."""
+    def finishes(self, example: Example) -> Result:
+        """Judge only whether the job finishes. The example is run on first use."""
+        if example not in self._runs:
+            self._runs[example] = self._references.runner.run(example)
+        attempts = self._runs[example]
+        error = None
+        if attempts[-1].error:
+            error = ClaimFailedError(
+                f"the job does not finish: {attempts[-1].error}\n{quote_output(attempts[-1])}".rstrip()
+            )
+        return Result(attempts, [None] * len(attempts), error)
+
+    def resumes(self, example: Example) -> Result:
+        """Judge whether the job finishes, equals the uninterrupted run, and has used its latest checkpoint."""
         result = self._compared(example)
         if result.error is None:
             try:
@@ -89,25 +107,17 @@ class Examples:
         return result
 
     def _compared(self, example: Example) -> Result:
-        if example not in self._results:
-            attempts = self._references.runner.run(example)
-            try:
-                result = Result(attempts, self._compare(example, attempts), None)
-            except (ClaimFailedError, InconclusiveError) as verdict:
-                result = Result(attempts, [None] * len(attempts), verdict)
-            self._results[example] = result
-        return self._results[example]
-
-    def _compare(self, example: Example, attempts: Sequence[Attempt]) -> list[int | None]:
-        uninterrupted = self._references.with_checkpoints().logs
-        if attempts[-1].error:
-            raise ClaimFailedError(
-                f"the job does not finish: {attempts[-1].error}\n{quote_output(attempts[-1])}".rstrip()
-            )
-        ranks = example[0].restart_ranks
-        if ranks is not None and len(attempts) > 1:
-            return [0, check_resumes_resized(attempts[-1].logs, uninterrupted, self._references.resized(ranks))]
-        return check_resumes([attempt.logs for attempt in attempts], uninterrupted)
+        uninterrupted = self._references.deterministic().logs
+        result = self.finishes(example)
+        if result.error is not None:
+            return result
+        logs = [attempt.logs for attempt in result.attempts]
+        try:
+            if example[0].restart_ranks is not None and len(logs) > 1:
+                return result._replace(skips=[0, check_resumes_resized(logs[-1], uninterrupted)])
+            return result._replace(skips=check_resumes(logs, uninterrupted))
+        except (ClaimFailedError, InconclusiveError) as verdict:
+            return result._replace(error=verdict)
 
     def _check_rollbacks(self, example: Example, result: Result) -> None:
         """Check that no attempt goes back behind a checkpoint that the job is known to have had."""
@@ -118,38 +128,65 @@ class Examples:
                     f"the job goes back to step {later + 1}, although it has resumed at step {earlier + 1} before"
                 )
 
-        steps_before = example[0].position.steps
-        if steps_before == 0 or len(skips) == 1 or skips[1] is None or _saves_in_background(result.attempts[0]):
-            return
-        earlier_crash = self._compared((Crash(position=Position(steps_before - 1)),))
-        saved = earlier_crash.skips[-1]
-        if saved is not None and skips[1] < saved:
+        crash = example[0]
+        # A crash of all ranks before a step comes after the previous save. Any other may interrupt it.
+        is_after_save = crash.position.change is None and crash.rank is None
+        complete = [steps for steps in self._saves if steps < crash.position.steps + is_after_save]
+        if complete and len(skips) > 1 and skips[1] is not None and skips[1] < complete[-1]:
             raise ClaimFailedError(
-                f"the job goes back to step {skips[1] + 1}, so it has lost a checkpoint. "
-                f"After an earlier crash, before step {steps_before}, it resumes at step {saved + 1}"
+                f"the job goes back to step {skips[1] + 1}, so it has lost the checkpoint that it saved after step {complete[-1]}"
             )
 
+    @cached_property
+    def last_kill(self) -> Example:
+        """A kill of all ranks before the last step."""
+        return (Crash(position=Position(len(self._references.with_checkpoints().logs[0].steps) - 1)),)
 
-def _saves_in_background(attempt: Attempt) -> bool:
-    """An asynchronous save may be complete at an earlier crash and incomplete at a later one. A logger only appends."""
-    changes = [point.change for points in attempt.points for point in points if point.change]
-    return any(change.is_in_background and change.is_checkpoint and change.operation != "write" for change in changes)
+    @cached_property
+    def _saves(self) -> list[int]:
+        """The steps after which the job has written the same kinds of files as for a checkpoint that it resumes from.
+
+        Other writes may be logs, or exports that a restart cannot use.
+        """
+        resumed_after = self._compared(self.last_kill).skips[-1]
+        files = _files_by_step(self._references.with_checkpoints())
+        if resumed_after not in files:
+            return []
+        # A name that occurs only once is that of a temporary file.
+        occurrences = Counter(name for names in files.values() for name in names)
+        needed = {name for name in files[resumed_after] if occurrences[name] > 1} or files[resumed_after]
+        return sorted(steps for steps, names in files.items() if steps and needed <= names)
+
+
+def _files_by_step(attempt: Attempt) -> dict[int, set[str]]:
+    """Return the files that the ranks create in the checkpoint directory after each step, with their numbers left out.
+
+    Return none if another thread creates one, because an asynchronous save may end many steps later.
+    """
+    files: dict[int, set[str]] = {}
+    for points in attempt.points:
+        for position, change, _ in points:
+            if change and change.is_checkpoint and change.operation in ("open", "rename"):
+                if change.is_in_background:
+                    return {}
+                files.setdefault(position.steps, set()).add(re.sub(r"\d+", "N", change.path))
+    return files
 
 
 class CrashSearch:
     """One search. Call `find_failure` once, and then read `tried`.
 
     Args:
-        examples: Runs the examples.
+        judge: Runs and judges an example.
         singles: The single crashes, simplest first.
         limits: When to stop.
         on_progress: Called before each new example.
     """
 
     def __init__(
-        self, examples: Examples, singles: Sequence[Crash], limits: Limits, on_progress: Callable[[str], None]
+        self, judge: Judge, singles: Sequence[Crash], limits: Limits, on_progress: Callable[[str], None]
     ) -> None:
-        self._examples = examples
+        self._judge = judge
         self._singles = singles
         self._limits = limits
         self._on_progress = on_progress
@@ -197,7 +234,7 @@ class CrashSearch:
                 return False
             else:
                 self._on_progress(f"example {len(self.tried) + 1}")
-            self.tried[example] = self._examples.result_of(example)
+            self.tried[example] = self._judge(example)
         fails = isinstance(self.tried[example].error, ClaimFailedError)
         if fails and self._is_shrinking_over is None:
             self._is_shrinking_over = self._limits.start_shrinking()

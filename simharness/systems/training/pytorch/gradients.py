@@ -28,6 +28,10 @@ def global_steps(logs: Logs) -> list[GlobalStep]:
 
 def check_replicas(logs: Logs) -> None:
     """Check that all ranks take the same number of steps, and have the same weights around each."""
+    counts = [len(log.steps) for log in logs]
+    for rank, count in enumerate(counts):
+        if count != counts[0]:
+            raise ClaimFailedError(f"rank {rank} takes {count} steps, but rank 0 takes {counts[0]}")
     for number, steps in enumerate(global_steps(logs), 1):
         for rank, step in enumerate(steps):
             if step.weights_before != steps[0].weights_before:
@@ -37,10 +41,6 @@ def check_replicas(logs: Logs) -> None:
                 raise ClaimFailedError(
                     f"step {number}, rank {rank}: the weights after it differ from those of rank 0{cause}"
                 )
-    counts = [len(log.steps) for log in logs]
-    for rank, count in enumerate(counts):
-        if count != counts[0]:
-            raise ClaimFailedError(f"rank {rank} takes {count} steps, but rank 0 takes {counts[0]}")
 
 
 def _why_updates_differ(step: Step, other: Step) -> str:
@@ -48,7 +48,7 @@ def _why_updates_differ(step: Step, other: Step) -> str:
         return ", and so does the gradient: it was not synchronised"
     if step.learning_rates != other.learning_rates:
         return f", and so does the learning rate: {shown_rates(step)} against {shown_rates(other)}"
-    if step.optimizer_state != other.optimizer_state:
+    if (step.optimizer_state, step.optimizer_settings) != (other.optimizer_state, other.optimizer_settings):
         return ", and so does the optimizer state"
     return ""
 

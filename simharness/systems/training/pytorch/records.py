@@ -32,6 +32,19 @@ class Command(msgspec.Struct, frozen=True):
         return msgspec.structs.replace(self, arguments=(*self.arguments, *further))
 
 
+def torchrun_variables(rank: int, ranks: int) -> dict[str, str]:
+    """Return what `torchrun` sets for a rank on a single machine, except for the port. A job with one rank gets none."""
+    return {
+        **dict.fromkeys(("RANK", "LOCAL_RANK", "ROLE_RANK"), str(rank)),
+        **dict.fromkeys(("WORLD_SIZE", "LOCAL_WORLD_SIZE", "ROLE_WORLD_SIZE"), str(ranks)),
+        "GROUP_RANK": "0",
+        "GROUP_WORLD_SIZE": "1",
+        "TORCHELASTIC_RUN_ID": "simharness",
+        "MASTER_ADDR": "127.0.0.1",
+        "GLOO_SOCKET_IFNAME": "lo",
+    }
+
+
 class Import(msgspec.Struct, frozen=True):
     """An import statement. The names matter, because a package such as transformers loads each on first use."""
 
@@ -44,6 +57,8 @@ class LoaderPass(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 
     number: int
     """Counts the passes over all loaders of the rank, including those for validation."""
+    dataset: int
+    """Tells the dataset objects of the rank apart."""
     dataset_size: int | None
     """None for an `IterableDataset`."""
     subset: tuple[int, ...] | None
@@ -52,8 +67,10 @@ class LoaderPass(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     drops_last: bool
     draws_freely: bool
     """Whether the sampler does not promise each sample once, as with replacement."""
-    is_complete: bool = False
-    """Whether the loader has delivered its last batch."""
+    is_custom: bool
+    """Whether the script's own sampler chooses the indices, so that we do not know what it promises."""
+    batch_count: int | None = None
+    """None until the loader has delivered its last batch."""
 
 
 class Batch(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,11 +97,13 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     weights_after: str
     buffers: str
     """The digest of the model's persistent buffers, such as the statistics of BatchNorm."""
-    optimizer_state: str
-    """The digest of the state before the step, and of the settings other than the learning rate."""
+    optimizer_state: tuple[str, ...]
+    """A digest for each parameter that has a state before the step. With ZeRO, each rank has only some."""
+    optimizer_settings: str
+    """The digest of the settings other than the learning rate, such as the weight decay."""
     learning_rates: tuple[float, ...]
     random_state: dict[str, str]
-    """The digest of each global random generator that was drawn from since the previous step, by its module."""
+    """The digest of each random generator that was drawn from since the previous step, by its module or class."""
     gradient: str
     gradient_sketch: tuple[str, ...]
     """A random projection of the gradient, which nearly keeps distances. Hexadecimal, since JSON has no NaN.
@@ -101,6 +120,10 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """The distinct shapes of those rows."""
     has_batch_norm: bool
     """Whether the forward pass has normalised with the statistics of its own batch."""
+    keeps_gradient: bool
+    """Whether the gradient of the optimizer's previous step was not zeroed, and so is part of this one."""
+    has_overflowed: bool
+    """Whether a backward pass since the previous step had an infinite gradient, for which `GradScaler` skips a step."""
 
 
 class Waiting(msgspec.Struct, frozen=True, tag=True):

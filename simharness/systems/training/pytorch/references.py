@@ -58,7 +58,6 @@ class References:
 
     def __init__(self, runner: Runner) -> None:
         self.runner = runner
-        self._resized: dict[int, Attempt] = {}
 
     @cached_property
     def _first(self) -> Attempt:
@@ -83,8 +82,8 @@ class References:
         return first
 
     def with_checkpoints(self) -> Attempt:
-        """Like `deterministic`, but refuse a job that saves nothing in its checkpoint directory."""
-        attempt = self.deterministic()
+        """Like `uninterrupted`, but refuse a job that saves nothing in its checkpoint directory."""
+        attempt = self.uninterrupted()
         changes = [point.change for points in attempt.points for point in points if point.change]
         if not any(change.is_checkpoint for change in changes):
             elsewhere = f"It writes {changes[-1].path}" if changes else "Give it arguments that make it save"
@@ -94,9 +93,8 @@ class References:
 
     def resized(self, ranks: int) -> Logs:
         """Return a run without a crash that has another number of ranks."""
-        if ranks not in self._resized:
-            self._resized[ranks] = self.runner.run_once(ranks, self.runner.arguments_for(ranks))
-        return _finished(self._resized[ranks], f" with the arguments of `other_ranks` for {ranks}").logs
+        attempt = self.runner.run_once(ranks, self.runner.arguments_for(ranks))
+        return _finished(attempt, f" with the arguments of `other_ranks` for {ranks}").logs
 
     def frozen_pair(self) -> tuple[Logs, Logs]:
         """Return frozen runs of the job, and of one worker."""

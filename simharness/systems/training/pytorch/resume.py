@@ -142,6 +142,8 @@ def _causes(step: Step, expected: Step, *, is_exact: bool) -> list[str]:
         causes.append(f"its samples: {_shown_samples([step])} instead of {_shown_samples([expected])}")
     if step.learning_rates != expected.learning_rates:
         causes.append(f"the learning rate: {shown_rates(step)} instead of {shown_rates(expected)}")
+    if step.optimizer_settings != expected.optimizer_settings:
+        causes.append("the optimizer's settings, such as its weight decay or momentum")
     if is_exact and step.optimizer_state != expected.optimizer_state:
         causes.append("the optimizer state")
     if is_exact and step.weights_before != expected.weights_before:
@@ -177,16 +179,14 @@ def _shown_samples(steps: GlobalStep) -> str:
     return f"[{', '.join(map(str, indices[:_SHOWN_SAMPLES]))}{more}]"
 
 
-def check_resumes_resized(resumed: Logs, uninterrupted: Logs, resized: Logs) -> int | None:
+def check_resumes_resized(resumed: Logs, uninterrupted: Logs) -> int | None:
     """Check an attempt that has another number of ranks than the crashed one. Return the number of skipped steps.
 
     Args:
         resumed: The attempt, which has finished.
         uninterrupted: The run without a crash, with the ranks of the job.
-        resized: A run without a crash, with the ranks of `resumed`.
     """
     expected = global_steps(uninterrupted)
-    _require_same_batches(expected, global_steps(resized))
     steps = global_steps(resumed)
     if not steps:
         raise ClaimFailedError(f"the job takes no step after the restart, so it never reaches step {len(expected)}")
@@ -205,11 +205,13 @@ def _resized_difference(step: GlobalStep, rank: int, expected: GlobalStep, *, is
         return f"the samples of all ranks: {_shown_samples(step)} instead of {_shown_samples(expected)}"
     if own.learning_rates != expected[0].learning_rates:
         return f"the learning rate: {shown_rates(own)} instead of {shown_rates(expected[0])}"
+    if own.optimizer_settings != expected[0].optimizer_settings:
+        return "the optimizer's settings, such as its weight decay or momentum"
     if not is_first:  # the rounding has changed
         return None
     if own.weights_before != expected[0].weights_before:
         return "the weights before it"
-    if own.optimizer_state != expected[0].optimizer_state:
+    if _optimizer_state(step) != _optimizer_state(expected):
         return "the optimizer state"
     difference = gradient_difference(own, expected[0])
     if difference and why_not_comparable(step, expected) is None:
@@ -217,12 +219,19 @@ def _resized_difference(step: GlobalStep, rank: int, expected: GlobalStep, *, is
     return None
 
 
+def _optimizer_state(step: GlobalStep) -> set[str]:
+    return {state for own in step for state in own.optimizer_state}
+
+
 def _samples(step: GlobalStep) -> set[int] | set[str]:
     """Return the samples of a step. A set hides the padding, which depends on the number of ranks."""
     return set(indices_of(step)) or {row for own in step for row in own.inputs}
 
 
-def _require_same_batches(expected: Sequence[GlobalStep], resized: Sequence[GlobalStep]) -> None:
+def require_same_batches(uninterrupted: Logs, with_other_ranks: Logs) -> None:
+    """Raise `InconclusiveError` unless two runs without a crash have the same samples in each step."""
+    expected = global_steps(uninterrupted)
+    resized = global_steps(with_other_ranks)
     if len(expected) != len(resized):
         counts = f"the job takes {len(expected)} steps, but {len(resized)} with the other number of ranks"
         raise InconclusiveError(f"{counts}. Check that `other_ranks` keeps the global batch")

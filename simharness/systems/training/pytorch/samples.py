@@ -5,6 +5,7 @@ each rank over a dataset, among the passes whose samples have counted.
 Samples are known by their indices, so duplicate rows and augmentation do not matter.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise, zip_longest
@@ -34,6 +35,12 @@ class _RankEpoch:
     loader: LoaderPass
     uses: list[_Use]
     batch_size: int
+    positions: list[int]
+    """The positions in the pass of the batches that have counted."""
+
+    @property
+    def has_gap(self) -> bool:
+        return sorted(self.positions) != list(range(len(self.positions)))
 
 
 @dataclass
@@ -64,15 +71,34 @@ class _JobEpoch:
 
 def check_sample_accounting(logs: Logs) -> None:
     """Check that each sample counts once in each epoch, apart from the sampler's padding and `drop_last`."""
+    for rank, log in enumerate(logs):
+        for number, step in enumerate(log.steps, 1):
+            if step.keeps_gradient:
+                rule = "the gradient of the previous step has not been zeroed, so its samples count again"
+                raise ClaimFailedError(f"step {number}, rank {rank}: {rule}")
     datasets = [epochs for epochs in _epochs_by_dataset(logs) if not epochs[0].shares[0].loader.draws_freely]
     if not datasets:
         raise NotApplicableError("the sampler draws with replacement, or only some of the samples")
+    has_overflowed = any(step.has_overflowed for log in logs for step in log.steps)
     for epochs in datasets:
-        for epoch in epochs:
-            _check_repeats(epoch)
-        # A job may stop in the middle of its last epoch.
-        for epoch in epochs[:-1] or epochs:
-            _check_missing(epoch, is_last=epoch is epochs[-1])
+        try:
+            _check_epochs(epochs, has_overflowed=has_overflowed)
+        except ClaimFailedError as violation:
+            if epochs[0].shares[0].loader.is_custom:
+                raise InconclusiveError(
+                    f"{violation}. But the sampler is the script's own, and may intend that"
+                ) from None
+            raise
+
+
+def _check_epochs(epochs: Sequence[_JobEpoch], *, has_overflowed: bool) -> None:
+    for epoch in epochs:
+        _check_repeats(epoch)
+    for epoch in epochs:
+        is_last = epoch is epochs[-1]
+        # A job may stop in the middle of its last epoch. The earlier ones then decide.
+        if not is_last or len(epochs) == 1 or any(share.has_gap for share in epoch.shares):
+            _check_missing(epoch, is_last=is_last, has_overflowed=has_overflowed)
 
 
 def _check_repeats(epoch: _JobEpoch) -> None:
@@ -103,19 +129,25 @@ def _check_repeats(epoch: _JobEpoch) -> None:
     )
 
 
-def _check_missing(epoch: _JobEpoch, *, is_last: bool) -> None:
+def _check_missing(epoch: _JobEpoch, *, is_last: bool, has_overflowed: bool) -> None:
     uses = epoch.uses
     expected = epoch.expected
     missing = sorted(expected - {use.sample for use in uses})
     drops_last = any(share.loader.drops_last for share in epoch.shares)
-    if not missing or (drops_last and len(missing) < epoch.global_batch):
+    has_used_all_batches = all(len(share.positions) == share.loader.batch_count for share in epoch.shares)
+    if not missing or (drops_last and has_used_all_batches and len(missing) < epoch.global_batch):
         return
     summary = (
         f"{len(missing)} of {len(expected)} samples do not count in epoch {epoch.number}, such as sample {missing[0]}"
     )
-    if is_last:
+    if has_overflowed:
+        raise InconclusiveError(
+            f"{summary}, but `GradScaler` skips steps whose gradient overflows. Give it a lower first scale"
+        )
+    has_gap = any(share.has_gap for share in epoch.shares)
+    if is_last and not has_gap:
         raise InconclusiveError(f"{summary}, but the job may have stopped early. Train for two epochs")
-    if not all(share.loader.is_complete for share in epoch.shares):
+    if not has_gap and any(share.loader.batch_count is None for share in epoch.shares):
         raise InconclusiveError(f"{summary}, but the script has left the loader before its end")
     by_rank = ", ".join(f"{len(share.uses)} on rank {share.uses[0].rank}" for share in epoch.shares)
     raise ClaimFailedError(f"steps {uses[0].step} to {uses[-1].step}: {summary}. The samples that count: {by_rank}")
@@ -127,7 +159,11 @@ def check_epochs_shuffled(logs: Logs) -> None:
     if not shuffled:
         raise NotApplicableError("the sampler does not shuffle")
     for epochs in shuffled:
-        orders_changed = [_has_new_order(earlier, later) for earlier, later in pairwise(epochs)]
+        orders_changed = [
+            _has_new_order(earlier, later)
+            for earlier, later in pairwise(epochs)
+            if earlier.uses[-1].step < later.uses[0].step
+        ]
         if not any(orders_changed):
             raise InconclusiveError(f"train for two epochs of at least {_MIN_SHUFFLED} samples, to compare their order")
 
@@ -150,19 +186,30 @@ def _has_new_order(earlier: _JobEpoch, later: _JobEpoch) -> bool:
 
 
 def _epochs_by_dataset(logs: Logs) -> list[list[_JobEpoch]]:
-    """Return the epochs over each dataset. A script may rebuild a dataset for each epoch, so we know it by its size."""
-    shares_by_rank = [list(_shares_of(rank, log)) for rank, log in enumerate(logs)]
-    sizes_by_rank = [list(dict.fromkeys(share.loader.dataset_size for share in shares)) for shares in shares_by_rank]
-    if any(set(sizes) != set(sizes_by_rank[0]) for sizes in sizes_by_rank):
+    """Return the epochs over each dataset."""
+    groups_by_rank = [_group_by_dataset(_shares_of(rank, log)) for rank, log in enumerate(logs)]
+    sizes_by_rank = [[group[0].loader.dataset_size for group in groups] for groups in groups_by_rank]
+    if any(sizes != sizes_by_rank[0] for sizes in sizes_by_rank):
         raise InconclusiveError(
             "the datasets of the ranks differ in size, so we cannot tell what an epoch should contain"
         )
-    datasets = []
-    for size in sizes_by_rank[0]:
-        own = [[share for share in shares if share.loader.dataset_size == size] for shares in shares_by_rank]
-        rounds = enumerate(zip_longest(*own), 1)
-        datasets.append([_JobEpoch(number, [share for share in shares if share]) for number, shares in rounds])
-    return datasets
+    return [
+        [
+            _JobEpoch(number, [share for share in shares if share])
+            for number, shares in enumerate(zip_longest(*groups), 1)
+        ]
+        for groups in zip(*groups_by_rank, strict=True)
+    ]
+
+
+def _group_by_dataset(shares: Sequence[_RankEpoch]) -> list[list[_RankEpoch]]:
+    """A script may rebuild its dataset for each epoch, so objects with only one pass are known by their size."""
+    passes = Counter((share.loader.dataset, share.loader.subset) for share in shares)
+    groups: dict[object, list[_RankEpoch]] = {}
+    for share in shares:
+        identity = (share.loader.dataset, share.loader.subset)
+        groups.setdefault(identity if passes[identity] > 1 else share.loader.dataset_size, []).append(share)
+    return list(groups.values())
 
 
 def _shares_of(rank: int, log: RankLog) -> Sequence[_RankEpoch]:
@@ -175,7 +222,8 @@ def _shares_of(rank: int, log: RankLog) -> Sequence[_RankEpoch]:
             raise InconclusiveError(
                 f"step {step_number}, rank {rank}: the script trains on slices of its loader's batch"
             )
-        share = shares.setdefault(batch.loader_pass, _RankEpoch(loader, [], len(batch.indices)))
+        share = shares.setdefault(batch.loader_pass, _RankEpoch(loader, [], len(batch.indices), []))
+        share.positions.append(batch.position)
         samples = zip_longest(batch.indices, batch.contents[: len(batch.indices)], fillvalue="")
         share.uses += [_Use(step_number, rank, int(index), str(content)) for index, content in samples]
     return list(shares.values())

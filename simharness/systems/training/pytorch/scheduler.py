@@ -9,7 +9,7 @@ import time
 from collections.abc import Sequence
 from enum import Enum, auto
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple, Self
 
 import msgspec
 
@@ -35,11 +35,25 @@ class _State(Enum):
     FINISHED = auto()
 
 
+class _Progress(NamedTuple):
+    """How many events of each kind the ranks have recorded."""
+
+    starts: int
+    records: int
+    ends: int
+
+    @classmethod
+    def of(cls, world: sim.World) -> Self:
+        return cls(
+            *(len(world.events(kind)) for kind in (protocol.RANK_STARTED, protocol.RECORD, protocol.RANK_FINISHED))
+        )
+
+
 def run_to_end(world: sim.World, machines: Sequence[str], *, is_elastic: bool) -> None:
     """Launch the job until it has finished on all machines."""
     launched: dict[str, str] = {}  # the token of each machine's latest launch
     rounds = 0
-    records_at_launch = 0
+    at_launch = _Progress.of(world)
     while True:
         finished = {event["token"] for event in world.events(protocol.LAUNCHER_FINISHED)}
         latest = {event["peer"]: event["token"] for event in world.events(protocol.LAUNCHER_WAITS)}
@@ -47,20 +61,24 @@ def run_to_end(world: sim.World, machines: Sequence[str], *, is_elastic: bool) -
         seen = set(states.values())
         if seen <= {_State.FINISHING, _State.FINISHED}:
             return
-        if _State.FAILED in seen:
-            records = len(world.events(protocol.RECORD))
-            is_training = records > records_at_launch and seen == {_State.BUSY, _State.FAILED}
-            # torchrun does not promise to survive the loss of its rendezvous host, or a loss during a rendezvous.
-            can_rejoin = is_elastic and is_training and states[machines[0]] is _State.BUSY
-            if can_rejoin or seen <= {_State.FAILED, _State.FINISHED}:
-                rounds += 1
-                if rounds > _MAX_ROUNDS:
-                    raise ClaimFailedError(f"the job does not finish, although it was launched {_MAX_ROUNDS} times")
-                records_at_launch = records
-                launched |= {name: latest[name] for name, state in states.items() if state is not _State.BUSY}
-                _write_orders(launched)
-            else:
-                _write_orders(dict.fromkeys(machines, _STOP))
+
+        # torchrun does not promise to take a machine back if that hosts the rendezvous, or is lost
+        # during a rendezvous, or if the ranks of another machine end in the meantime.
+        now = _Progress.of(world)
+        is_training = now.records > at_launch.records and now.ends == at_launch.ends
+        can_rejoin = (
+            is_elastic and is_training and seen == {_State.BUSY, _State.FAILED} and states[machines[0]] is _State.BUSY
+        )
+        is_too_late_to_rejoin = now.ends > at_launch.ends and now.starts == at_launch.starts
+        if can_rejoin or seen <= {_State.FAILED, _State.FINISHED}:
+            rounds += 1
+            if rounds > _MAX_ROUNDS:
+                raise ClaimFailedError(f"the job does not finish, although it was launched {_MAX_ROUNDS} times")
+            at_launch = now
+            launched |= {name: latest[name] for name, state in states.items() if state is not _State.BUSY}
+            _write_orders(launched)
+        elif _State.FAILED in seen or is_too_late_to_rejoin:
+            _write_orders(dict.fromkeys(machines, _STOP))
         time.sleep(protocol.POLL_SECONDS)
 
 

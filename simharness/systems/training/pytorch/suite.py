@@ -21,10 +21,11 @@ from simharness.support.process_state import ended_by_signals
 from simharness.support.safe_repr import shown, without_controls
 from simharness.systems.training.pytorch import crash_search, gradients, samples
 from simharness.systems.training.pytorch.crash_report import SavedFailure, describe_failure
-from simharness.systems.training.pytorch.crash_search import CrashSearch, Example, Examples, Limits
+from simharness.systems.training.pytorch.crash_search import CrashSearch, Example, Examples, Judge, Limits, Result
 from simharness.systems.training.pytorch.job import Job, project_of
 from simharness.systems.training.pytorch.references import References, UnusableJobError
-from simharness.systems.training.pytorch.runner.crashes import Crash, Position
+from simharness.systems.training.pytorch.resume import require_same_batches
+from simharness.systems.training.pytorch.runner.crashes import Crash
 from simharness.systems.training.pytorch.runner.runs import Runner
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError, NotApplicableError
 
@@ -46,6 +47,7 @@ class _Test:
         load_session_hooks(request.config)
         self._session = session_options.current()
         self._options = with_search_seed(self._session.options, OwnSettings())
+        self._saved = SavedFailure(Path(self._session.root, "training", file_name(self._node_id, self._name)))
         self.status = StatusLine(request.config)
 
     def train_progress(self) -> None:
@@ -69,35 +71,50 @@ class _Test:
         self._references.deterministic()
         gradients.check_equals_one_worker(*self._references.frozen_pair())
 
+    def train_restarts(self) -> None:
+        """After SIGKILL at any step or file change, a restart finishes, whatever it computes."""
+        self._search(self._examples.finishes, crash_search.single_kills(self._references.with_checkpoints()))
+
     def train_resumes(self) -> None:
         """After SIGKILL at any step or file change, the job resumes and equals the uninterrupted run."""
-        self._search(crash_search.single_kills(self._references.with_checkpoints()))
+        self._search_resumes(crash_search.single_kills(self._references.with_checkpoints()))
 
     def train_resumes_after_sigterm(self) -> None:
         """After SIGTERM at any step, the job exits, resumes and equals the uninterrupted run."""
-        self._search(crash_search.single_terminations(self._references.with_checkpoints()))
+        uninterrupted = self._references.with_checkpoints()
+        singles = crash_search.single_terminations(uninterrupted)
+        self._search_resumes(singles)
+        signalled, *_ = self._examples.finishes((singles[0],)).attempts
+        if len(signalled.logs[0].steps) == len(uninterrupted.logs[0].steps):
+            raise ClaimFailedError(
+                "the job ignores SIGTERM: after a signal for all ranks before step 1, it trains to its end"
+            )
 
     def train_resumes_with_other_ranks(self) -> None:
         """The job resumes with another number of ranks, and continues with the same state and samples."""
-        singles = crash_search.single_resizes(self._references.with_checkpoints(), list(self._job.other_ranks))
-        self._search(singles, with_pairs=False)
+        uninterrupted = self._references.with_checkpoints()
+        for ranks in self._job.other_ranks:
+            require_same_batches(self._references.deterministic().logs, self._references.resized(ranks))
+        self._search_resumes(crash_search.single_resizes(uninterrupted, list(self._job.other_ranks)), with_pairs=False)
 
-    def _search(self, singles: Sequence[Crash], *, with_pairs: bool = True) -> None:
-        saved = SavedFailure(Path(self._session.root, "training", file_name(self._node_id, self._name)))
-        known = saved.load()
-        if known is not None and self._fits_job(known) and self._fails(known):
-            raise self._report(known, saved)
+    def _search_resumes(self, singles: Sequence[Crash], *, with_pairs: bool = True) -> None:
+        self._references.deterministic()
+        self._search(self._examples.resumes, singles, with_pairs=with_pairs)
+        self._require_resumption(singles)
+
+    def _search(self, judge: Judge, singles: Sequence[Crash], *, with_pairs: bool = True) -> None:
+        known = self._saved.load()
+        if known is not None and self._fits_job(known):
+            self._raise_error(known, judge(known))
 
         limits = self._limits(len(singles), with_pairs=with_pairs)
-        search = CrashSearch(self._examples, singles, limits, lambda text: self.status.show(f"{self._name}: {text}"))
+        search = CrashSearch(judge, singles, limits, lambda text: self.status.show(f"{self._name}: {text}"))
         failure = search.find_failure(Random(self._options.seed))  # noqa: S311  # no secret
         if failure is not None:
-            raise self._report(failure, saved)
-        saved.remove()
+            self._raise_error(failure, search.tried[failure])
+        self._saved.remove()
         for example, result in search.tried.items():
-            if result.error is not None:
-                raise InconclusiveError(describe_failure(example, result))
-        self._require_resumption(singles)
+            self._raise_error(example, result)  # it may be Inconclusive
 
         tried = sum(len(example) == 1 and len(result.attempts) > 1 for example, result in search.tried.items())
         if tried == 0:
@@ -111,9 +128,6 @@ class _Test:
         """Return whether a saved example can still run, since the job may have changed."""
         has_victims = all((crash.rank or 0) < self._job.ranks for crash in example)
         return has_victims and all(crash.restart_ranks in (None, *self._job.other_ranks) for crash in example)
-
-    def _fails(self, example: Example) -> bool:
-        return isinstance(self._examples.result_of(example).error, ClaimFailedError)
 
     def _limits(self, single_count: int, *, with_pairs: bool) -> Limits:
         options = self._options
@@ -138,11 +152,10 @@ class _Test:
     def _require_resumption(self, singles: Sequence[Crash]) -> None:
         """A job that always starts again from the beginning would equal the uninterrupted run too."""
         uninterrupted = self._references.with_checkpoints()
-        last = Position(len(uninterrupted.logs[0].steps) - 1)
+        last = self._examples.last_kill[0].position
         example = (next(crash for crash in singles if crash.position == last and crash.rank is None),)
-        result = self._examples.result_of(example)
-        if result.error is not None:
-            raise type(result.error)(describe_failure(example, result))
+        result = self._examples.resumes(example)
+        self._raise_error(example, result)
         if result.skips[-1] != 0:
             return
         points = [point for points in uninterrupted.points for point in points]
@@ -157,14 +170,16 @@ class _Test:
             "the job saves no checkpoint before its last step, so it never resumes. Make it save more often"
         )
 
-    def _report(self, example: Example, saved: SavedFailure) -> ClaimFailedError:
-        result = self._examples.result_of(example)
+    def _raise_error(self, example: Example, result: Result) -> None:
+        """Save and report an example, unless it has passed."""
+        if result.error is None:
+            return
         _, separator, names = self._node_id.partition("::")
         command = shlex.join(("pytest", f"{self._file}{separator}{names}", *self._options.words()))
         lines = [describe_failure(example, result), f"replay: {command}"]
-        if saved.save(example, result):
-            lines.append(f"output of the ranks: {self._options.artefacts}/training/{saved.directory.name}/")
-        return ClaimFailedError("\n".join(lines))
+        if self._saved.save(example, result):
+            lines.append(f"output of the ranks: {self._options.artefacts}/training/{self._saved.directory.name}/")
+        raise type(result.error)("\n".join(lines))
 
 
 _APPLIES: Final[dict[Callable[[_Test], None], Callable[[Job], object]]] = {
@@ -173,6 +188,7 @@ _APPLIES: Final[dict[Callable[[_Test], None], Callable[[Job], object]]] = {
     _Test.train_sample_accounting: lambda _: True,
     _Test.train_epochs_shuffled: lambda _: True,
     _Test.train_update_matches_reference: lambda job: job.one_worker is not None,
+    _Test.train_restarts: lambda job: job.checkpoints,
     _Test.train_resumes: lambda job: job.checkpoints,
     _Test.train_resumes_after_sigterm: lambda job: job.checkpoints,
     _Test.train_resumes_with_other_ranks: lambda job: job.other_ranks,

@@ -13,7 +13,8 @@ def step(number: int, **changes: Any) -> Step:
         "weights_before": f"weights {number - 1}",
         "weights_after": f"weights {number}",
         "buffers": "",
-        "optimizer_state": f"state {number}",
+        "optimizer_state": (f"state {number}",),
+        "optimizer_settings": "",
         "learning_rates": (0.1,),
         "random_state": {},
         "gradient": f"gradient {number}",
@@ -23,6 +24,8 @@ def step(number: int, **changes: Any) -> Step:
         "inputs": (f"row {number}",),
         "input_shapes": ((4,),),
         "has_batch_norm": False,
+        "keeps_gradient": False,
+        "has_overflowed": False,
     }
     return Step(**fields | changes)
 
@@ -38,9 +41,10 @@ def attempt(numbers: Sequence[int], ranks: int = 2) -> Logs:
 def log_of(epochs: Sequence[Sequence[int]], batch_size: int, size: int, **loader: Any) -> RankLog:
     """Return the log of a rank that trains on these indices in each epoch."""
     log = RankLog()
-    settings = {"subset": None, "shuffles": True, "drops_last": False, "draws_freely": False, "is_complete": True}
+    settings = {"subset": None, "shuffles": True, "drops_last": False, "draws_freely": False, "is_custom": False}
     for number, indices in enumerate(epochs):
-        log.add(LoaderPass(number=number, dataset_size=size, **settings | loader))
+        settings["batch_count"] = len(range(0, len(indices), batch_size))
+        log.add(LoaderPass(number=number, dataset=0, dataset_size=size, **settings | loader))
         for position, start in enumerate(range(0, len(indices), batch_size)):
             own = tuple(indices[start : start + batch_size])
             batch = Batch(

@@ -42,7 +42,7 @@ def test_what_the_claims_about_samples_cannot_judge():
     with pytest.raises(InconclusiveError, match="Train for two epochs"):
         check_sample_accounting([log_of([twelve[:8]], 4, 12)])
     with pytest.raises(InconclusiveError, match="left the loader"):
-        check_sample_accounting([log_of([twelve[:8]] * 2, 4, 12, is_complete=False)])
+        check_sample_accounting([log_of([twelve[:8]] * 2, 4, 12, batch_count=None)])
     with pytest.raises(InconclusiveError, match="no batch of a DataLoader"):
         check_sample_accounting(attempt(SIX))
     with pytest.raises(InconclusiveError, match="at least 10 samples"):
@@ -108,7 +108,7 @@ def test_only_three_ranks_may_round_differently(ranks, second_gradient, error):
     def rounded(gradient):
         first = step(1, gradient="rounded", gradient_sketch=sketch(1 + 1e-7), weights_after="near")
         second = step(
-            2, weights_before="near", optimizer_state="near", gradient="near", gradient_sketch=sketch(gradient)
+            2, weights_before="near", optimizer_state=("near",), gradient="near", gradient_sketch=sketch(gradient)
         )
         return [RankLog([first, second])] * ranks
 

@@ -96,7 +96,7 @@ def test_a_change_reaches_only_a_copy_of_the_project(tmp_path: Path) -> None:
 
     assert list(workspace.checkpoints.iterdir()) == []
     write(workspace.project / "data/rows")
-    write(workspace.project / "out/log")
+    write(project / "out/log")
     write(workspace.project / "../beside")
     assert not tmp_path.joinpath("beside").exists()
     for forbidden in (project / "data/rows", project / "out/saved/last", tmp_path / "other"):

@@ -20,7 +20,7 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A project that has the user's own checkpoint and log."""
     project = tmp_path_factory.mktemp("project")
     shutil.copy(JOBS / "variants.py", project)
-    for path in (project / "saved/last.pt", project / "logs/train.log"):
+    for path in (project / "saved/last.pt", project / "logs/train.log", project / "old_logs/train.log"):
         path.parent.mkdir()
         path.write_text("mine")
     return project
@@ -40,13 +40,35 @@ def files_of(project: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in project.rglob("*") if path.is_file()}
 
 
-@pytest.mark.parametrize("habits", ["duplicate_rows validates warms_up listens", "drop_last bfloat16 appends_to_log"])
+@pytest.mark.parametrize(
+    "habits", ["duplicate_rows validates warms_up listens pads", "drop_last bfloat16 appends_to_log clears_logs"]
+)
 def test_a_correct_script_passes_and_leaves_the_project_alone(
     judge: Judge, job: Declare, project: Path, habits: str
 ) -> None:
     before = files_of(project)
     assert judge(job(habits, one_worker="", other_ranks={4: ""})) == {}
     assert files_of(project) == before
+
+
+def test_a_restart_may_finish_although_the_script_is_not_deterministic(judge: Judge, job: Declare) -> None:
+    assert judge(job("unseeded"), "train_restarts", examples=5) == {}
+
+
+def test_a_head_that_starts_at_zero_hides_no_wrong_gradient(judge: Judge, job: Declare) -> None:
+    claim = "train_update_matches_reference"
+    assert judge(job("zero_head", one_worker=""), claim) == {}
+    assert (
+        "step 2, rank 0: the gradient differs"
+        in judge(job("zero_head scales_first_layer", one_worker=""), claim)[claim]
+    )
+
+
+def test_the_state_of_zero_is_compared(judge: Judge, job: Declare) -> None:
+    claims = ("train_resumes", "train_resumes_with_other_ranks")
+    assert judge(job("zero_redundancy", other_ranks={4: ""}), *claims, examples=6) == {}
+    texts = judge(job("zero_redundancy loses_optimizer", other_ranks={4: ""}), *claims, examples=6)
+    assert ["the optimizer state" in texts[claim] for claim in claims] == [True, True]
 
 
 def test_persistent_workers_have_epochs_too(judge: Judge, job: Declare) -> None:
@@ -68,9 +90,17 @@ def test_augmentation_rules_out_only_the_comparison_with_one_worker(judge: Judge
         ("replacement", "train_sample_accounting", "does not apply: the sampler draws with replacement"),
         ("skips_a_batch", "train_sample_accounting", "8 of 24 samples do not count in epoch 1"),
         ("zeroes_a_batch", "train_sample_accounting", "8 of 24 samples do not count in epoch 1"),
+        (
+            "never_zeroes",
+            "train_sample_accounting",
+            "step 2, rank 0: the gradient of the previous step has not been zeroed",
+        ),
+        ("drop_last skips_last_batch", "train_sample_accounting", "11 of 27 samples do not count in epoch 1"),
+        ("ignores_sigterm", "train_resumes_after_sigterm", "the job ignores SIGTERM"),
+        ("keeps_first_checkpoint", "train_resumes", "has lost the checkpoint that it saved after step 6"),
         ("never_resumes", "train_resumes", "starts again at step 1"),
         ("needs_resume", "train_resumes", "give them as `resume`"),
-        ("forgets_torn_checkpoint", "train_resumes", "goes back to step 1, so it has lost a checkpoint"),
+        ("forgets_torn_checkpoint", "train_resumes", "goes back to step 1, so it has lost the checkpoint"),
         ("batch_norm loses_buffers", "train_resumes", "in the buffers of the model"),
         ("never_steps", "train_progress", "without a step of a `torch.optim.Optimizer`"),
         ("never_saves", "train_resumes", "saves nothing in its checkpoint directory, 'saved'"),
@@ -79,7 +109,7 @@ def test_augmentation_rules_out_only_the_comparison_with_one_worker(judge: Judge
     ],
 )
 def test_a_habit_is_reported(judge: Judge, job: Declare, habits: str, claim: str, words: str) -> None:
-    assert words in judge(job(habits), claim)[claim]
+    assert words in judge(job(habits), claim, examples=40 if "checkpoint" in habits else 2)[claim]
 
 
 def test_a_shutdown_that_hangs_fails_and_shows_where(judge: Judge, job: Declare) -> None:
@@ -108,7 +138,7 @@ def run_pytest(directory: Path, habits: str, *arguments: str) -> str:
 
 def test_an_error_of_the_job_is_reported_once_without_a_traceback(tmp_path: Path) -> None:
     output = run_pytest(tmp_path, "never_steps")
-    assert "1 failed, 5 skipped" in output
+    assert "1 failed, 6 skipped" in output
     assert "suite.py" not in output
 
 

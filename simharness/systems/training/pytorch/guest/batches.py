@@ -11,8 +11,9 @@ and the claims about samples are Inconclusive.
 
 import operator
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import msgspec
 import torch
@@ -24,6 +25,8 @@ from torch.utils.weak import WeakIdKeyDictionary
 
 from simharness.systems.training.pytorch.guest.digests import digest, random_states, tensors_in
 from simharness.systems.training.pytorch.records import Batch, LoaderPass
+
+_KNOWN_SAMPLERS: Final = ("torch.", "accelerate.")
 
 
 class _Fetched(NamedTuple):
@@ -39,21 +42,31 @@ class BatchTracker(TorchFunctionMode):  # type: ignore[misc]  # mypy does not re
     Args:
         report: Receives each pass over a loader.
         before_loading: Called before a loader delivers a batch.
+        around_backward: Encloses each backward pass.
     """
 
-    def __init__(self, report: Callable[[LoaderPass], None], before_loading: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        report: Callable[[LoaderPass], None],
+        before_loading: Callable[[], None],
+        around_backward: Callable[[], AbstractContextManager[None]],
+    ) -> None:
         super().__init__()
         self._report = report
         self._before_loading = before_loading
+        self._around_backward = around_backward
+        self._datasets: list[Any] = []
         self._marks: Any = WeakIdKeyDictionary()
         """The batches from which each tensor was computed."""
         self._passes: Any = WeakIdKeyDictionary()
         """For each iterator of a loader: its pass, and the number of batches that it has delivered."""
         self._pass_count = 0
         self.counted: set[Batch] = set()
-        """The batches that have counted. Like the next two, it covers the time since `begin_step`."""
+        """The batches that have counted. Like the next three, it covers the time since `begin_step`."""
         self.epsilon = 0.0
         self.has_batch_norm = False
+        self.own_generators: list[Any] = []
+        """The `torch.Generator`s from which the script has drawn floats."""
 
     def install(self) -> None:
         """Start tracking. The workers of a loader inherit the hooks if they are forked."""
@@ -80,6 +93,7 @@ class BatchTracker(TorchFunctionMode):  # type: ignore[misc]  # mypy does not re
         self.counted.clear()
         self.epsilon = 0.0
         self.has_batch_norm = False
+        self.own_generators = []
 
     def counted_batches(self) -> tuple[Batch, ...]:
         """Return the batches that have counted, in the order of their delivery. A whole batch hides its slices."""
@@ -90,13 +104,13 @@ class BatchTracker(TorchFunctionMode):  # type: ignore[misc]  # mypy does not re
 
     def _mark(self, iterator: Any, fetched: _Fetched) -> Any:
         if iterator not in self._passes:
-            self._passes[iterator] = (_describe_pass(iterator, self._pass_count), 0)
+            self._passes[iterator] = (_describe_pass(iterator, self._pass_count, self._datasets), 0)
             self._pass_count += 1
         loader_pass, position = self._passes[iterator]
         self._passes[iterator] = (loader_pass, position + 1)
         is_complete = position + 1 == _length(iterator._index_sampler)
         if position == 0 or is_complete:
-            self._report(msgspec.structs.replace(loader_pass, is_complete=is_complete))
+            self._report(msgspec.structs.replace(loader_pass, batch_count=position + 1 if is_complete else None))
         batch = msgspec.structs.replace(fetched.batch, loader_pass=loader_pass.number, position=position)
         for tensor in tensors_in(fetched.collated):
             self._marks[tensor] = frozenset([batch])
@@ -104,22 +118,27 @@ class BatchTracker(TorchFunctionMode):  # type: ignore[misc]  # mypy does not re
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
+        if func is torch.Tensor.backward or func is torch.autograd.backward:
+            with self._around_backward():
+                return func(*args, **kwargs)
         result = func(*args, **kwargs)
         if func is torch.nn.functional.batch_norm and kwargs.get("training"):
             self.has_batch_norm = True
         outputs = _direct_tensors([result])
         if not outputs:
             return result
+        if kwargs.get("generator") is not None and outputs[0].is_floating_point():  # a sampler draws integers
+            self.own_generators.append(kwargs["generator"])
         sources = [tensor for tensor in _direct_tensors([*args, *kwargs.values()]) if tensor in self._marks]
         for output in outputs:
-            if output.grad_fn is not None and output.is_floating_point():
+            if _is_in_graph(output) and output.is_floating_point():
                 self.epsilon = max(self.epsilon, torch.finfo(output.dtype).eps)
             if sources:
                 self._pass_on(sources, output)
         return result
 
     def _pass_on(self, sources: Sequence[torch.Tensor], output: torch.Tensor) -> None:
-        if output.grad_fn is not None:
+        if _is_in_graph(output):
             batches = [batch for source in sources for batch in self._marks[source]]
             output.grad_fn.register_prehook(partial(self._count, batches))
         elif output.dim():  # a scalar, such as the number of labels, does not carry the samples
@@ -128,6 +147,11 @@ class BatchTracker(TorchFunctionMode):  # type: ignore[misc]  # mypy does not re
 
     def _count(self, batches: Sequence[Batch], _gradients: object) -> None:
         self.counted.update(batches)
+
+
+def _is_in_graph(tensor: torch.Tensor) -> bool:
+    # Under `no_grad`, even reading `grad_fn` raises for a view of a parameter that has been changed in place.
+    return bool(torch.is_grad_enabled() and tensor.grad_fn is not None)
 
 
 def _direct_tensors(values: Sequence[Any]) -> list[torch.Tensor]:
@@ -192,7 +216,14 @@ def _base_indices(dataset: Any, keys: Any) -> tuple[int, ...] | None:
     return tuple(indices)
 
 
-def _describe_pass(iterator: Any, number: int) -> LoaderPass:
+def number_of(value: object, known: list[Any]) -> int:
+    """Return the position of this very object in a list, after appending it if it is new."""
+    if not any(other is value for other in known):
+        known.append(value)
+    return [other is value for other in known].index(True)
+
+
+def _describe_pass(iterator: Any, number: int, datasets: list[Any]) -> LoaderPass:
     dataset = base = iterator._dataset
     while isinstance(base, data.Subset):
         base = base.dataset
@@ -213,6 +244,9 @@ def _describe_pass(iterator: Any, number: int) -> LoaderPass:
     is_random = isinstance(innermost, data.RandomSampler | data.WeightedRandomSampler)
     return LoaderPass(
         number=number,
+        dataset=number_of(base, datasets),
+        is_custom=keys is not innermost
+        and not getattr(type(innermost).__iter__, "__module__", "").startswith(_KNOWN_SAMPLERS),
         dataset_size=None if isinstance(base, data.IterableDataset) else _length(base),
         subset=None if keys is None else _base_indices(dataset, keys),
         shuffles=is_random or isinstance(innermost, data.SubsetRandomSampler) or any_sampler_has("shuffle"),

@@ -4,7 +4,6 @@ import os
 import pkgutil
 import signal
 import sys
-import threading
 import time
 from pathlib import Path
 from typing import Final
@@ -31,15 +30,15 @@ def main() -> None:
         while (order.exists() and order.read_text(encoding="ascii") == token) is not is_ordered:
             time.sleep(protocol.POLL_SECONDS)
 
-    def stop_when_ordered() -> None:
-        wait_until(is_ordered=False)
-        os.kill(os.getpid(), signal.SIGTERM)
-        time.sleep(_GRACE_SECONDS)  # `torchrun` does not notice the signal while it waits for its store
-        os._exit(0)
-
     protocol.emit(protocol.LAUNCHER_WAITS, token=token)
     wait_until(is_ordered=True)
-    threading.Thread(target=stop_when_ordered, daemon=True).start()
+    launcher = os.getpid()
+    if os.fork() == 0:  # a thread could not run while `torchrun` waits for its store
+        wait_until(is_ordered=False)
+        os.kill(launcher, signal.SIGTERM)
+        time.sleep(_GRACE_SECONDS)
+        os.kill(launcher, signal.SIGKILL)
+        os._exit(0)
 
     resume = launch.resume if launch.resume_function is None else pkgutil.resolve_name(launch.resume_function)
     command = launch.command.with_arguments(restart_arguments(resume, Path(launch.checkpoints).absolute()))

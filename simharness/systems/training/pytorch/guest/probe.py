@@ -6,14 +6,14 @@ different numbers of ranks compute each gradient from the same weights. Otherwis
 as Adam would amplify their rounding errors from step to step.
 """
 
-from collections.abc import Callable, Sequence
-from functools import wraps
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any, Final
 
 import torch
 from torch.optim import optimizer as optimizers
 
-from simharness.systems.training.pytorch.guest.batches import BatchTracker
+from simharness.systems.training.pytorch.guest.batches import BatchTracker, number_of
 from simharness.systems.training.pytorch.guest.digests import (
     digest,
     random_states,
@@ -26,8 +26,9 @@ from simharness.systems.training.pytorch.guest.digests import (
 from simharness.systems.training.pytorch.records import LoaderPass, Step
 
 _DROPOUTS: Final = ("dropout", "dropout1d", "dropout2d", "dropout3d", "alpha_dropout", "feature_alpha_dropout")
+_NOISE_SCALE: Final = 0.1
 _NOT_SETTINGS: Final = ("params", "param_names", "lr")
-"""The entries of a parameter group that are not part of `Step.optimizer_state`."""
+"""The entries of a parameter group that are not part of `Step.optimizer_settings`."""
 
 
 class Probe:
@@ -45,8 +46,11 @@ class Probe:
         self._report = report
         self._before_step = before_step
         self._is_frozen = is_frozen
-        self._tracker = BatchTracker(report, self._note_random_states)
+        self._tracker = BatchTracker(report, self._note_random_states, self._around_backward)
         self._optimizers: list[Any] = []
+        self._unzeroed: set[int] = set()
+        """The optimizers whose gradient has not been seen zeroed since their last step."""
+        self._least_epsilon = 0.0
         self._is_in_model = False
         self._open_step: _OpenStep | None = None
 
@@ -56,6 +60,10 @@ class Probe:
         self._models: list[Any] = []
         self._inputs: list[str] = []
         self._input_shapes: set[tuple[int, ...]] = set()
+        self._has_run_backward = False
+        self._has_overflowed = False
+        self._with_gradient: list[Any] = []
+        """The parameters of the models, if the latest backward pass has left a gradient in them."""
 
     def install(self) -> None:
         """Hook into torch."""
@@ -63,8 +71,8 @@ class Probe:
         optimizers.register_optimizer_step_post_hook(self._end_step)
         # The global forward hook of torch would not see keyword arguments.
         torch.nn.Module.__call__ = self._watching_calls(torch.nn.Module.__call__)
-        for owner in (torch.nn.Module, optimizers.Optimizer):
-            owner.zero_grad = self._watching_zero_grad(owner.zero_grad)
+        ddp = torch.nn.parallel.DistributedDataParallel
+        ddp.register_comm_hook = self._watching_comm_hooks(ddp.register_comm_hook)
         if hasattr(torch.compiler, "set_stance"):  # compiled code would bypass the hooks
             torch.compiler.set_stance("force_eager")
         if self._is_frozen:
@@ -91,31 +99,45 @@ class Probe:
 
     @untracked
     def _note_call(self, model: Any, tensors: Sequence[torch.Tensor]) -> None:
-        if not any(known is model for known in self._models):
-            self._models.append(model)
+        number_of(model, self._models)
         if tensors and tensors[0].dim() and tensors[0].grad_fn is None and not tensors[0].is_nested:
             rows = whole(tensors[0])
             self._inputs += map(digest, rows)
             self._input_shapes.add(tuple(rows.shape[1:]))
 
-    def _watching_zero_grad(self, zero_grad: Callable[..., None]) -> Callable[..., None]:
-        @wraps(zero_grad)
-        def zero_and_forget(*args: Any, **kwargs: Any) -> None:
-            zero_grad(*args, **kwargs)
-            parameters = [parameter for model in self._models for parameter in model.parameters()]
-            if parameters and not _has_gradient(parameters):
-                self._tracker.counted.clear()
+    def _watching_comm_hooks(self, register: Callable[..., None]) -> Callable[..., None]:
+        def register_and_note(*args: Any, **kwargs: Any) -> None:
+            self._least_epsilon = torch.finfo(torch.bfloat16).eps  # such a hook may compress the gradient
+            register(*args, **kwargs)
 
-        return zero_and_forget
+        return register_and_note
+
+    @contextmanager
+    def _around_backward(self) -> Iterator[None]:
+        self._notice_zeroing()
+        self._has_run_backward = True
+        yield
+        parameters = [parameter for model in self._models for parameter in model.parameters()]
+        self._with_gradient = parameters if _has_gradient(parameters) else []
+        self._has_overflowed |= not all(gradient.isfinite().all() for gradient in _local_gradients(parameters))
+
+    def _notice_zeroing(self) -> None:
+        """Look at the gradients themselves, because a script need not call `zero_grad` to drop them."""
+        if self._with_gradient and not _has_gradient(self._with_gradient):
+            self._tracker.counted.clear()
+        self._unzeroed = {
+            number for number in self._unzeroed if _has_gradient(_parameters_of(self._optimizers[number]))
+        }
 
     def _begin_step(self, optimizer: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> None:
         if self._open_step is not None:
-            self._open_step.inner_steps += 1
+            self._open_step.begin_inner_step(optimizer)
             return
         has_closure = any(map(callable, (*args[1:], *kwargs.values())))
         # `torch.distributed.checkpoint` creates the state of an optimizer with a step that has no gradient.
         if has_closure or self._models or _has_gradient(_parameters_of(optimizer)):
             self._before_step()
+            self._notice_zeroing()
             self._open_step = _OpenStep(optimizer, has_closure=has_closure)
 
     @untracked
@@ -127,27 +149,32 @@ class Probe:
             step.inner_steps -= 1
             return
         self._open_step = None
-        if not any(known is optimizer for known in self._optimizers):
-            self._optimizers.append(optimizer)
+        number = number_of(optimizer, self._optimizers)
         gradients = step.gradients()
         states = random_states()
         states_before = self._random_states or states
+        drawn = {name: state for name, state in states.items() if state != states_before[name]}
+        if self._tracker.own_generators:
+            drawn["torch.Generator"] = digest([generator.get_state() for generator in self._tracker.own_generators])
         self._report(
             Step(
-                optimizer=[known is optimizer for known in self._optimizers].index(True),
+                optimizer=number,
                 weights_before=unordered_digest(step.weights),
                 weights_after=unordered_digest(step.parameters),
                 buffers=unordered_digest(buffer for model in self._models for buffer in _persistent_buffers(model)),
                 optimizer_state=step.optimizer_state,
+                optimizer_settings=step.optimizer_settings,
                 learning_rates=step.learning_rates,
-                random_state={name: state for name, state in states.items() if state != states_before[name]},
+                random_state=drawn,
                 gradient=unordered_digest(gradients),
                 gradient_sketch=sketch(gradients),
-                epsilon=self._tracker.epsilon,
+                epsilon=max(self._tracker.epsilon, self._least_epsilon),
                 batches=self._tracker.counted_batches(),
                 inputs=tuple(self._inputs),
                 input_shapes=tuple(sorted(self._input_shapes)),
                 has_batch_norm=self._tracker.has_batch_norm,
+                keeps_gradient=self._has_run_backward and number in self._unzeroed,
+                has_overflowed=self._has_overflowed,
             )
         )
         if self._is_frozen:
@@ -156,6 +183,10 @@ class Probe:
         self._models = []
         self._inputs = []
         self._input_shapes = set()
+        self._has_run_backward = False
+        self._has_overflowed = False
+        self._with_gradient = []
+        self._unzeroed.add(number)
         self._tracker.begin_step()
 
 
@@ -171,10 +202,18 @@ class _OpenStep:
         groups = optimizer.param_groups
         self.learning_rates = tuple(float(group.get("lr") or 0) for group in groups)
         settings = [{name: value for name, value in group.items() if name not in _NOT_SETTINGS} for group in groups]
-        states = [(parameter, optimizer.state.get(parameter)) for parameter in self.parameters]
-        self.optimizer_state = digest([settings, unordered_digest(states)])
+        self.optimizer_settings = digest(settings)
+        self.optimizer_state = _state_of(optimizer)
+        self._inner_state: set[str] = set()
         # Lightning computes the gradient in the closure. Without one, the step may overwrite it.
         self._gradients = None if has_closure else self._copy_gradients()
+
+    @untracked
+    def begin_inner_step(self, inner: Any) -> None:
+        """Take the state from the optimizers that do the work. That of a wrapper such as ZeRO's means nothing."""
+        self.inner_steps += 1
+        self._inner_state.update(_state_of(inner))
+        self.optimizer_state = tuple(sorted(self._inner_state))
 
     def gradients(self) -> list[torch.Tensor]:
         """Return the gradients that the step has used. Call this after the step."""
@@ -184,9 +223,21 @@ class _OpenStep:
         return [whole(parameter.grad).clone() for parameter in self.parameters if parameter.grad is not None]
 
     def undo(self) -> None:
-        """Restore the weights."""
+        """Restore the weights. Those that were all zero get fixed noise, or the layers before them would never have a gradient."""
         for parameter, weight in zip(self.parameters, self.weights, strict=True):
-            parameter.data.copy_(weight)
+            parameter.data.copy_(weight if whole(weight).any() else _noise_like(weight))
+
+
+def _noise_like(weight: Any) -> Any:
+    noise = _NOISE_SCALE * torch.randn(weight.shape, generator=torch.Generator().manual_seed(0))
+    if hasattr(weight, "device_mesh"):
+        return torch.distributed.tensor.distribute_tensor(noise, weight.device_mesh, weight.placements)
+    return noise
+
+
+def _state_of(optimizer: Any) -> tuple[str, ...]:
+    states = [(parameter, optimizer.state.get(parameter)) for parameter in _parameters_of(optimizer)]
+    return tuple(sorted(digest([parameter, state]) for parameter, state in states if state))
 
 
 def _parameters_of(optimizer: Any) -> list[torch.Tensor]:
@@ -198,12 +249,15 @@ def _is_training(module: Any) -> bool:
 
 
 @untracked
-def _has_gradient(parameters: Sequence[Any]) -> bool:
+def _local_gradients(parameters: Sequence[Any]) -> list[torch.Tensor]:
+    """Return only this rank's shards, because the ranks need not all get here."""
     gradients = [parameter.grad for parameter in parameters if parameter.grad is not None]
-    # Only the local shard is read, because the ranks need not all get here.
-    return any(
-        whole(gradient.to_local() if hasattr(gradient, "to_local") else gradient).any() for gradient in gradients
-    )
+    return [whole(gradient.to_local() if hasattr(gradient, "to_local") else gradient) for gradient in gradients]
+
+
+@untracked
+def _has_gradient(parameters: Sequence[Any]) -> bool:
+    return any(gradient.any() for gradient in _local_gradients(parameters))
 
 
 def _persistent_buffers(model: Any) -> list[torch.Tensor]:
@@ -215,12 +269,13 @@ def _persistent_buffers(model: Any) -> list[torch.Tensor]:
     ]
 
 
+def _no_dropout(input: torch.Tensor, p: float = 0.5, training: bool = True, inplace: bool = False) -> torch.Tensor:  # noqa: ARG001, FBT002  # TorchScript needs the whole signature
+    return input
+
+
 def _switch_dropout_off() -> None:
     functional = torch.nn.functional
     attention = functional.scaled_dot_product_attention
-
-    def no_dropout(input: Any, *_args: Any, **_kwargs: Any) -> Any:
-        return input
 
     def attention_without_dropout(
         query: Any, key: Any, value: Any, attn_mask: Any = None, dropout_p: float = 0, *args: Any, **kwargs: Any
@@ -229,5 +284,5 @@ def _switch_dropout_off() -> None:
         return attention(query, key, value, attn_mask, 0.0, *args, **kwargs)
 
     for name in _DROPOUTS:
-        setattr(functional, name, no_dropout)
+        setattr(functional, name, _no_dropout)
     functional.scaled_dot_product_attention = attention_without_dropout

@@ -253,7 +253,7 @@ class _Supervisor:
         if rank.status > 0:
             self._note_error(rank, f"exits with status {rank.status}")
         elif rank.status < 0:
-            self._note_error(rank, f"dies of {signal.Signals(-rank.status).name}")
+            self._note_error(rank, f"dies of signal {-rank.status} ({signal.strsignal(-rank.status)})")
 
     def _note_error(self, rank: _Rank, description: str) -> None:
         if self._attempt.error is None:
@@ -300,7 +300,7 @@ class _Supervisor:
         except ForbiddenChangeError as error:
             rule = (
                 f"rank {rank.number} was about to change {error}, and was stopped. Make the script write "
-                "to a relative path, or list the directory in `writable` if it holds no checkpoints"
+                "to a relative path that it does not resolve, or list the directory in `writable` if it holds no checkpoints"
             )
             raise ArgumentError("Job", rule) from None
         if path is None:

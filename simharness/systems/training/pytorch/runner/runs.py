@@ -10,6 +10,7 @@ from typing import Final
 
 from simharness.support.errors import UnavailableError
 from simharness.systems.training.pytorch.job import Job, leading_imports, restart_arguments, words_of
+from simharness.systems.training.pytorch.records import torchrun_variables
 from simharness.systems.training.pytorch.runner.attempt import Attempt, run_attempt
 from simharness.systems.training.pytorch.runner.crashes import Crash
 from simharness.systems.training.pytorch.runner.requests import StartRank
@@ -89,23 +90,14 @@ class Runner:
             starts = []
             for rank in range(ranks):
                 env = {"PYTHONHASHSEED": _HASH_SEEDS[(number + rank) % len(_HASH_SEEDS)], **self.job.environment()}
-                template = TEMPLATES.get(env, self._project, self._variables_of(rank, ranks), self._imports)
+                template = TEMPLATES.get(
+                    env,
+                    self._project,
+                    {} if self.job.ranks == ranks == 1 else torchrun_variables(rank, ranks),
+                    self._imports,
+                )
                 starts.append((template, request))
             return run_attempt(starts, workspace, crash, self.job.timeout_seconds)
         except BaseException:
             TEMPLATES.close()  # their channels may hold answers that nothing will read
             raise
-
-    def _variables_of(self, rank: int, ranks: int) -> dict[str, str]:
-        """Return what `torchrun --standalone` sets for a rank, except for the port."""
-        if self.job.ranks == ranks == 1:
-            return {}
-        return {
-            **dict.fromkeys(("RANK", "LOCAL_RANK", "ROLE_RANK"), str(rank)),
-            **dict.fromkeys(("WORLD_SIZE", "LOCAL_WORLD_SIZE", "ROLE_WORLD_SIZE"), str(ranks)),
-            "GROUP_RANK": "0",
-            "GROUP_WORLD_SIZE": "1",
-            "TORCHELASTIC_RUN_ID": "simharness",
-            "MASTER_ADDR": "127.0.0.1",
-            "GLOO_SOCKET_IFNAME": "lo",
-        }

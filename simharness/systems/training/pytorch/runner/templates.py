@@ -83,9 +83,11 @@ class Templates:
         """Return the template that has imported torch under `env`, and then `imports` under `rank_env`."""
         # pytest changes one of its variables for each test.
         root_env = {name: value for name, value in {**os.environ, **env}.items() if name != "PYTEST_CURRENT_TEST"}
-        root_key = (tuple(sorted(root_env.items())), project)
+        if search_path := root_env.get("PYTHONPATH"):
+            root_env["PYTHONPATH"] = os.pathsep.join(str(project / entry) for entry in search_path.split(os.pathsep))
+        root_key = tuple(sorted(root_env.items()))
         if root_key not in self._by_key:
-            self._by_key[root_key] = self._start_root(root_env, project)
+            self._by_key[root_key] = self._start_root(root_env)
         key = (root_key, tuple(sorted(rank_env.items())), imports)
         if key not in self._by_key:
             self._by_key[key] = self._add_child(self._by_key[root_key], AddTemplate(env=rank_env, imports=imports))
@@ -96,14 +98,15 @@ class Templates:
         self._by_key.clear()
         self._resources.close()
 
-    def _start_root(self, env: Mapping[str, str], project: Path) -> Template:
+    def _start_root(self, env: Mapping[str, str]) -> Template:
+        # A library may create a file on import, and nothing guards the project yet.
+        directory = self._resources.enter_context(tempfile.TemporaryDirectory(prefix="simharness-"))
         output = self._resources.enter_context(tempfile.TemporaryFile())  # noqa: SIM115  # the stack closes it
         template, their_end = self._new_channel(output.fileno())
         with closing(their_end):
-            # With -P, no file of the project can hide a library from our own imports.
             command = (sys.executable, "-P", "-u", "-m", _MODULE, str(their_end.fileno()))
             streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
-            process = ChildProcess(command, env=env, cwd=project, pass_fds=[their_end.fileno()], **streams)
+            process = ChildProcess(command, env=env, cwd=directory, pass_fds=[their_end.fileno()], **streams)
             self._resources.enter_context(process)
         template.receive()
         return template

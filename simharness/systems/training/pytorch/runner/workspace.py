@@ -1,13 +1,14 @@
 """The files of one run: a private view of the user's project, with an empty checkpoint directory.
 
-The view mirrors the whole file system, so that a path such as `../data` works. It has real directories
-only on the way to the project, and symbolic links for all their entries, so it is cheap whatever the project's size.
-Just before the script changes something behind a link, `admit` replaces the link
-with a copy. It refuses any change that would still reach a real file of the user.
+The view mirrors the whole file system, so that a path such as `../data` works. It has copies of the
+directories on the way to the project, and of the project's first few hundred small entries. Everything
+else is a symbolic link, so a large dataset costs nothing. Just before the script changes something
+behind a link, `admit` replaces the link with a copy. It refuses any change that would still reach a real file.
 """
 
 import os
 import shutil
+from collections import deque
 from collections.abc import Sequence
 from pathlib import Path, PurePath
 from typing import Final
@@ -19,6 +20,8 @@ from simharness.systems.training.pytorch.runner.file_calls import FileCall
 
 _CACHE_VARIABLES: Final = ("XDG_CACHE_HOME", "HF_HOME", "TORCH_HOME", "TORCHINDUCTOR_CACHE_DIR")
 _ALWAYS_WRITABLE: Final = ("~/.cache", "/dev/shm", "/dev/tty", "/proc")  # noqa: S108  # loader workers share memory there
+_MAX_EAGER_COPIES: Final = 300
+_MAX_EAGER_BYTES: Final = 1 << 18
 _AT_FDCWD: Final = -100
 _RENAME_EXCHANGE: Final = 2
 
@@ -63,6 +66,7 @@ class Workspace:
         elif checkpoints is not None:
             self.working_directory = self.checkpoints
         self.checkpoints.mkdir(parents=True)
+        self._copy_nearest_entries(project)
 
         def real(path: str) -> Path:
             return project.joinpath(Path(path).expanduser()).resolve()
@@ -94,6 +98,20 @@ class Workspace:
                 raise OutsideError(f"cannot exchange two names in {self._root}. Set TMPDIR to a local file system")
             copy.unlink()
 
+    def _copy_nearest_entries(self, project: Path) -> None:
+        """Copy the top of the project, since code such as `Path.resolve`, `rglob` and `rmtree` treats links differently."""
+        pending = deque([project])
+        copied = 0
+        while pending and copied < _MAX_EAGER_COPIES:
+            real = pending.popleft()
+            entries = sorted(self._view.joinpath(real.relative_to("/")).iterdir())
+            # The checkpoint directory is no link.
+            for entry in [real / link.name for link in entries if link.is_symlink()][: _MAX_EAGER_COPIES - copied]:
+                if _is_worth_copying(entry) and not self._root.is_relative_to(entry):
+                    self.copy(entry)
+                    copied += 1
+            pending += [real / entry.name for entry in entries if entry.is_dir() and not entry.is_symlink()]
+
     def admit(self, call: FileCall) -> Path | None:
         """Prepare for a call. Return the file of the run that it changes, or None for others, such as a temporary file.
 
@@ -109,8 +127,10 @@ class Workspace:
         follow = change is Change.CONTENT
 
         def is_forbidden(target: Path) -> bool:
-            is_users_checkpoint = self._own_checkpoints is not None and target.is_relative_to(self._own_checkpoints)
-            return is_users_checkpoint or bool(access.objection_to_resolved(str(target), change))
+            own = self._own_checkpoints
+            if own and (target.is_relative_to(own) or (change is Change.ENTRY and own.is_relative_to(target))):
+                return True
+            return bool(access.objection_to_resolved(str(target), change))
 
         target = Path(access.resolve(path, follow=follow))
         # An absolute path does not lead through the view, so a copy would not help.
@@ -129,6 +149,14 @@ class Workspace:
     def with_short_paths(self, text: str) -> str:
         """Remove the temporary directory from the paths in a text, since it is gone when the user reads that."""
         return text.replace(f"{self.project}/", "").replace(f"{self.working_directory}/", "")
+
+
+def _is_worth_copying(path: Path) -> bool:
+    if path.name.startswith((".", "__pycache__")) or path.is_symlink() or not os.access(path, os.R_OK):
+        return False
+    if path.is_dir():
+        return not path.joinpath("pyvenv.cfg").exists() and len(os.listdir(path)) <= _MAX_EAGER_COPIES  # noqa: PTH208  # only counts
+    return path.stat().st_size <= _MAX_EAGER_BYTES
 
 
 def _link_entries(real: Path, view: Path) -> None:

@@ -12,6 +12,7 @@ def cluster(command, machines, checkpoints=".", **settings):
     return pytorch.Cluster(pytorch.Job(command, ranks=2, checkpoints=checkpoints, **settings), machines=machines)
 
 
+# The directory `saved` exists here, with a file that the script cannot load.
 TWO_MACHINES = cluster("variants.py needs_resume", 2, "saved", resume=resume_arguments)
 ONE_MACHINE = cluster("train.py", 1)
 NO_FSYNC = cluster("train.py --bug no_fsync", 1)

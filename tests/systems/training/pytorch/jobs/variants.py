@@ -1,6 +1,7 @@
 """A correct job that saves after each epoch on rank 0. Each word on the command line changes one habit."""
 
 import os
+import shutil
 import signal
 import sys
 import time
@@ -28,6 +29,12 @@ if has("writes_outside"):
 if has("appends_to_log"):
     with open("logs/train.log", "a") as log:
         log.write("started\n")
+if has("clears_logs") and rank == 0:
+    shutil.rmtree("old_logs", ignore_errors=not os.path.exists("old_logs"))
+if has("pads"):
+    nn.Embedding(2, 2, padding_idx=0)
+if has("ignores_sigterm"):
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
 if has("ignores_sigterm_and_hangs"):
     signal.signal(signal.SIGTERM, lambda *_: time.sleep(1000))
 
@@ -50,8 +57,16 @@ class Rows(data.Dataset):
 
 
 network = nn.Sequential(nn.Linear(4, 6), nn.BatchNorm1d(6) if has("batch_norm") else nn.Identity(), nn.Linear(6, 1))
+if has("zero_head"):
+    nn.init.zeros_(network[2].weight)
+if has("scales_first_layer"):
+    network[0].weight.register_hook(lambda gradient: gradient / world)
 model = nn.parallel.DistributedDataParallel(network) if is_distributed else network
 optimizer = torch.optim.Adam(model.parameters(), lr=0.05)
+if has("zero_redundancy"):
+    from torch.distributed.optim import ZeroRedundancyOptimizer
+
+    optimizer = ZeroRedundancyOptimizer(model.parameters(), torch.optim.Adam, lr=0.05)
 scheduler = torch.optim.lr_scheduler.LambdaLR(optimizer, lambda step: step / 6 if has("warms_up") else 1)
 parts = [network, optimizer, scheduler]
 sampler = data.DistributedSampler(Rows(), world, rank, drop_last=has("drop_last"))
@@ -65,6 +80,8 @@ loader = data.DataLoader(
 )
 
 checkpoint = Path(__file__).resolve().parent / "saved" / "last.pt"
+if has("keeps_first_checkpoint"):
+    checkpoint = checkpoint.with_name("epoch0.pt")
 first_epoch = 0
 if checkpoint.exists() and not has("never_resumes") and (has("--resume") or not has("needs_resume")):
     try:
@@ -76,30 +93,35 @@ if checkpoint.exists() and not has("never_resumes") and (has("--resume") or not 
         if has("loses_buffers"):
             states[0] = {name: value for name, value in states[0].items() if "running" not in name}
         network.load_state_dict(states[0], strict=False)
-        optimizer.load_state_dict(states[1])
+        if not has("loses_optimizer"):
+            optimizer.load_state_dict(states[1])
         scheduler.load_state_dict(states[2])
 
 for epoch in range(first_epoch, 0 if has("never_steps") else 2):
     torch.manual_seed(epoch) if not has("unseeded") else None
     sampler.set_epoch(epoch)
     for position, (inputs, labels) in enumerate(loader):
-        if has("skips_a_batch") and position == 1:
+        if (has("skips_a_batch") and position == 1) or (has("skips_last_batch") and position == len(loader) - 1):
             continue
         with torch.autocast("cpu", enabled=has("bfloat16")):
             loss = nn.functional.mse_loss(model(inputs.flatten().view(-1, 4) / 2).float(), labels)
         loss.backward()
         if has("zeroes_a_batch") and position == 1:
-            optimizer.zero_grad()
+            for parameter in network.parameters():
+                parameter.grad = None
             continue
         optimizer.step()
-        optimizer.zero_grad()
+        if not has("never_zeroes"):
+            optimizer.zero_grad()
         scheduler.step()
     if has("validates"):
         for inputs, _ in data.DataLoader(Rows(), 5):
             network(inputs)
+    if has("zero_redundancy"):
+        optimizer.consolidate_state_dict()
     if rank == 0 and not has("never_saves"):
         written = checkpoint if has("forgets_torn_checkpoint") else checkpoint.with_name("new.pt")
         torch.save((epoch + 1, [part.state_dict() for part in parts]), written)
-        written.replace(checkpoint)
+        written.replace(checkpoint.with_name(f"epoch{epoch}.pt") if has("keeps_first_checkpoint") else checkpoint)
 if is_distributed:
     dist.barrier()
