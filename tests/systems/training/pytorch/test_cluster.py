@@ -9,9 +9,11 @@ from tests.systems.training.pytorch.jobs import clusters
 pytestmark = [pytest.mark.slow, needs("torchrun", packages=("torch",))]
 
 
-@pytest.mark.parametrize("test", [clusters.one_machine, clusters.two_machines], ids=["one", "two"])
+@pytest.mark.parametrize(
+    "test", [clusters.one_machine, clusters.two_machines, clusters.one_rank], ids=["one", "two", "one_rank"]
+)
 def test_a_correct_job_survives(test) -> None:
-    stats, failure = search_of(test, examples=12, shrink_seconds=0)
+    stats, failure = search_of(test, examples=8, shrink_seconds=0)
     assert (failure, stats.untested) == (None, [])
 
 

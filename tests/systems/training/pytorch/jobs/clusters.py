@@ -8,13 +8,13 @@ def resume_arguments(checkpoints):
     return ["--resume", *sorted(checkpoints.iterdir())]
 
 
-def cluster(command, machines, checkpoints=".", **settings):
-    return pytorch.Cluster(pytorch.Job(command, ranks=2, checkpoints=checkpoints, **settings), machines=machines)
+def cluster(command, machines, checkpoints=".", ranks=2, **settings):
+    return pytorch.Cluster(pytorch.Job(command, ranks=ranks, checkpoints=checkpoints, **settings), machines=machines)
 
 
-# The directory `saved` exists here, with a file that the script cannot load.
 TWO_MACHINES = cluster("variants.py needs_resume", 2, "saved", resume=resume_arguments)
 ONE_MACHINE = cluster("train.py", 1)
+ONE_RANK = cluster("variants.py", 1, "saved", ranks=1)
 NO_FSYNC = cluster("train.py --bug no_fsync", 1)
 SCHEDULER_LOST = cluster("train.py --bug scheduler_lost", 2)
 NEVER_RESUMES = cluster("variants.py never_resumes", 1, "saved")
@@ -28,6 +28,11 @@ def two_machines(world):
 @sim.test(ONE_MACHINE.system)
 def one_machine(world):
     ONE_MACHINE.check(world)
+
+
+@sim.test(ONE_RANK.system)
+def one_rank(world):
+    ONE_RANK.check(world, sim.fault.ProcessExit, sim.fault.ProcessSignal)
 
 
 @sim.test(NO_FSYNC.system)
