@@ -115,7 +115,7 @@ class Cluster:
             env=job.environment(),
             volumes=self._volumes,
             writable=list(job.writable),
-            preload=[f"{_GUEST}.simulated_rank", *dict.fromkeys(imported.module for imported in imports)],
+            preload=[f"{_GUEST}.probe", *dict.fromkeys(imported.module for imported in imports)],
             # These only say that a worker has ended, or that the scheduler has stopped the launch.
             tolerate=["ChildFailedError", "SignalException", "exit signal 15", "exit signal 9"],
             **own_disk,

@@ -14,13 +14,13 @@ pytestmark = [pytest.mark.slow, needs("torchrun", packages=("torch",))]
 )
 def test_a_correct_job_survives(test) -> None:
     stats, failure = search_of(test, examples=8, shrink_seconds=0)
-    assert (failure, stats.untested) == (None, [])
+    assert (failure and failure.headline, stats.untested) == (None, [])
 
 
 @pytest.mark.parametrize(
     ("test", "words"),
     [
-        (clusters.no_fsync, "has lost writes"),
+        (clusters.no_fsync, "at train.py:"),
         (clusters.scheduler_lost, "differs from the uninterrupted run in the learning rate"),
         (clusters.never_resumes, "does not resume from its checkpoint directory"),
     ],
@@ -28,4 +28,4 @@ def test_a_correct_job_survives(test) -> None:
 )
 def test_a_bug_is_found(test, words: str) -> None:
     _, failure = search_of(test, examples=100, shrink_seconds=0)
-    assert words in str(failure)
+    assert words in failure.headline

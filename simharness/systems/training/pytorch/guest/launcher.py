@@ -33,7 +33,8 @@ def main() -> None:
     protocol.emit(protocol.LAUNCHER_WAITS, token=token)
     wait_until(is_ordered=True)
     launcher = os.getpid()
-    if os.fork() == 0:  # a thread could not run while `torchrun` waits for its store
+    watcher = os.fork()
+    if watcher == 0:  # a thread could not run while `torchrun` waits for its store
         wait_until(is_ordered=False)
         os.kill(launcher, signal.SIGTERM)
         time.sleep(_GRACE_SECONDS)
@@ -47,6 +48,7 @@ def main() -> None:
     ).decode()
     torchrun.main([*_torchrun_options(launch), *worker_arguments])
     protocol.emit(protocol.LAUNCHER_FINISHED, token=token)
+    os.kill(watcher, signal.SIGKILL)  # otherwise the machine would take it for a daemon, and stay up
 
 
 def _torchrun_options(launch: protocol.Launch) -> list[str]:
