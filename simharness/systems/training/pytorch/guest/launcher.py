@@ -5,8 +5,10 @@ import pkgutil
 import signal
 import sys
 import time
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Final, NoReturn
 
 import msgspec
 from torch.distributed import run as torchrun
@@ -26,48 +28,51 @@ def main() -> None:
     order = Path(protocol.ORDERS, os.environ["PEER"])
     token = protocol.new_token()
 
-    def wait_until(*, is_ordered: bool) -> None:
-        while (order.exists() and order.read_text(encoding="ascii") == token) is not is_ordered:
-            time.sleep(protocol.POLL_SECONDS)
+    def is_ordered() -> bool:
+        return order.exists() and order.read_text(encoding="ascii") == token
 
     protocol.emit(protocol.LAUNCHER_WAITS, token=token)
-    wait_until(is_ordered=True)
+    while not is_ordered():
+        time.sleep(protocol.POLL_SECONDS)
+
     launcher = os.getpid()
-    watcher = os.fork()
-    if watcher == 0:  # a thread could not run while `torchrun` waits for its store
-        wait_until(is_ordered=False)
+    watcher = os.fork()  # a thread could not run while `torchrun` waits for its store
+    if watcher == 0:
+        _watch(launcher, is_ordered)
+    try:
+        _run_torchrun(launch, worker_arguments)
+        protocol.emit(protocol.LAUNCHER_FINISHED, token=token)
+    finally:
+        os.kill(watcher, signal.SIGKILL)  # a machine restarts only after its last process has ended
+
+
+def _watch(launcher: int, is_ordered: Callable[[], bool]) -> NoReturn:
+    """Stop the launcher once its order is withdrawn."""
+    while is_ordered() and os.getppid() == launcher:
+        time.sleep(protocol.POLL_SECONDS)
+    with suppress(ProcessLookupError):
         os.kill(launcher, signal.SIGTERM)
         time.sleep(_GRACE_SECONDS)
         os.kill(launcher, signal.SIGKILL)
-        os._exit(0)
+    os._exit(0)
 
+
+def _run_torchrun(launch: protocol.Launch, worker_arguments: list[str]) -> None:
     resume = launch.resume if launch.resume_function is None else pkgutil.resolve_name(launch.resume_function)
     command = launch.command.with_arguments(restart_arguments(resume, Path(launch.checkpoints).absolute()))
-    os.environ[protocol.LAUNCH_VARIABLE] = msgspec.json.encode(
-        msgspec.structs.replace(launch, command=command)
-    ).decode()
-    torchrun.main([*_torchrun_options(launch), *worker_arguments])
-    protocol.emit(protocol.LAUNCHER_FINISHED, token=token)
-    os.kill(watcher, signal.SIGKILL)  # otherwise the machine would take it for a daemon, and stay up
+    for_workers = msgspec.structs.replace(launch, command=command)
+    os.environ[protocol.LAUNCH_VARIABLE] = msgspec.json.encode(for_workers).decode()
 
-
-def _torchrun_options(launch: protocol.Launch) -> list[str]:
     first = launch.machines[0]
-    options = [
-        f"--nnodes={len(launch.machines)}",
-        f"--nproc-per-node={launch.ranks_per_machine}",
-        "--monitor-interval=1",
-    ]
+    options = [f"--nnodes={len(launch.machines)}", f"--nproc-per-node={launch.ranks_per_machine}"]
+    options.append("--monitor-interval=1")
     if launch.is_elastic:
-        return [
-            *options,
-            f"--max-restarts={_MAX_RESTARTS}",
-            "--rdzv-backend=c10d",
-            f"--rdzv-endpoint={first}:{_PORT}",
-            "--rdzv-id=job",
-        ]
-    node_rank = launch.machines.index(os.environ["PEER"])
-    return [*options, f"--node-rank={node_rank}", f"--master-addr={first}", f"--master-port={_PORT}"]
+        options += ["--rdzv-backend=c10d", f"--rdzv-endpoint={first}:{_PORT}", "--rdzv-id=job"]
+        options.append(f"--max-restarts={_MAX_RESTARTS}")
+    else:
+        node_rank = launch.machines.index(os.environ["PEER"])
+        options += [f"--node-rank={node_rank}", f"--master-addr={first}", f"--master-port={_PORT}"]
+    torchrun.main([*options, *worker_arguments])
 
 
 if __name__ == "__main__":
