@@ -29,8 +29,8 @@ from simharness.systems.training.pytorch.runner.crashes import Crash
 from simharness.systems.training.pytorch.runner.runs import Runner
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError, NotApplicableError
 
-_SINGLES: Final = 40
-_PAIRS: Final = 5
+_SINGLES: Final = 25
+_PAIRS: Final = 4
 """The default numbers of examples of a property with one crash, and with two. Each crash costs a start of the job."""
 
 

@@ -119,8 +119,9 @@ class Workspace:
             ForbiddenChangeError: If the call must not run.
         """
         targets = [self._admit_path(call.thread, path, change) for path, change in call.paths]
-        changed = targets[-1] if targets else Path(call.open_file)  # a rename is named after its new path
-        return changed if changed.is_relative_to(self._files) else None
+        changed = str(targets[-1]) if targets else call.open_file  # a rename is named after its new path
+        # Most calls are writes of gloo to its sockets, and one of its threads spins until we answer.
+        return Path(changed) if changed.startswith(f"{self._files}/") else None
 
     def _admit_path(self, thread: int, path: str, change: Change) -> Path:
         access = WriteAccess(thread, (str(self._root), *self._writable))
