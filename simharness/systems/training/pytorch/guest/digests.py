@@ -58,7 +58,7 @@ def whole(tensor: Any) -> torch.Tensor:
 
 @untracked
 def digest(value: Any) -> str:
-    """Return the digest of a nested value. Of an unknown object, only the type counts: its text may hold an address."""
+    """Return the digest of a nested value. An unknown object contributes only its type, since its text may hold an address."""
     hasher = hashlib.blake2b(digest_size=6)
     for leaf in leaves_of(value):
         if isinstance(leaf, torch.Tensor):
