@@ -13,6 +13,7 @@ import that draws from such a generator, or seeds it on purpose, is not shared. 
 each peer, after the copy has got its seed.
 """
 
+import importlib
 import inspect
 import os
 import sys
@@ -34,6 +35,7 @@ HARMLESS_USES: Final = (
     ("torch", "the file /proc/self/environ"),  # MKL's own `getenv`, which `c_libraries.py` covers like any other
     ("torch", "the system call clock_nanosleep"),  # MKL calls `sleep(0)` while it counts the CPUs
     ("torch._load_global_deps", "the file /proc/self/maps"),  # asks whether it has loaded CUDA's library
+    "dill._dill.get_file_type",  # opens /dev/null to learn the classes of files. torch imports dill if it is installed
     "torch._inductor.runtime.cache_dir_utils.cache_dir",  # creates a directory, as each later use of the cache does
     "torch._library.utils.get_source",  # finds its caller's line with `inspect`, which looks at the file of each module
     "torch.distributed._composable.contract.generate_state_key",  # a random name for a private attribute
@@ -79,6 +81,8 @@ class NumericLibraries:
             self._after_shared_import(name, partial(self._watch_generator, generator))
         self._after_shared_import("sympy.core.symbol", self._defer_dummy_index)
         self._after_shared_import("torch._inductor.runtime.cache_dir_utils", self._skip_directory_probe)
+        self._after_shared_import("dill._dill", _skip_directory_probe_of_dill)
+        self._after_shared_import("dill.session", _forget_temporary_directory)
         self._after_shared_import("tqdm.utils", _hide_other_variables_from_tqdm)
         self._after_shared_import("tqdm.std", _read_variables_of_tqdm)
 
@@ -110,6 +114,16 @@ class NumericLibraries:
         if os.environ.get("TMPDIR") == _TEMPORARY_DIRECTORY:
             self._repairs.callback(setattr, module, "tempfile", module.tempfile)
             module.tempfile = SimpleNamespace(gettempdir=lambda: _TEMPORARY_DIRECTORY)
+
+
+def _skip_directory_probe_of_dill(_module: Any) -> None:
+    """`dill.session`, which dill imports next, calls `gettempdir` too. It keeps the result only as a default path."""
+    if os.environ.get("TMPDIR") == _TEMPORARY_DIRECTORY:
+        importlib.import_module("tempfile").tempdir = _TEMPORARY_DIRECTORY  # type: ignore[attr-defined]  # a module of any name
+
+
+def _forget_temporary_directory(_module: Any) -> None:
+    importlib.import_module("tempfile").tempdir = None  # type: ignore[attr-defined]  # as above
 
 
 def _hide_other_variables_from_tqdm(utils: Any) -> None:
