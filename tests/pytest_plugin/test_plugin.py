@@ -342,7 +342,7 @@ def test_the_fixture_runs_a_scenario(tmp_path):
 def test_everything_can_be_imported():
     """Every module of the package loads where every extra is installed, but those of PyTorch."""
     for module in walk_packages(simharness.__path__, "simharness."):
-        if not module.name.endswith(".__main__"):
+        if not module.name.endswith(".__main__") and ".pytorch.guest." not in module.name:
             import_module(module.name)
 
 
