@@ -88,7 +88,10 @@ class Cluster:
         self._claims = {name: check for name, check in _CLAIMS.items() if name not in without}
         self._checkpoints = str(PurePath(job.checkpoints)) if PurePath(job.checkpoints).parts else _EMPTY_DIRECTORY
         self._volumes = [protocol.ORDERS, self._checkpoints] if machines > 1 else [protocol.ORDERS]
-        project = project_of(job, sys._getframe(1).f_globals.get("__file__", "./module"))  # noqa: SLF001  # the caller's file
+        test_file = sys._getframe(1).f_globals.get("__file__", "./module")  # noqa: SLF001  # the caller's file
+        project = project_of(job, test_file)
+        if self._checkpoints != _EMPTY_DIRECTORY:
+            _refuse_writable_checkpoints(job, project / self._checkpoints, (project, Path(test_file).parent, Path()))
         self.system: sim.ServiceSystem = sim.system(
             directory=job.directory,
             prepare=self._run_reference,
@@ -191,6 +194,16 @@ class Cluster:
         machines = self.system.peers(service)
         scheduler.run_to_end(world, machines, is_elastic=self._is_elastic)
         return scheduler.attempts_on(world, machines, self._job.ranks)
+
+
+def _refuse_writable_checkpoints(job: Job, checkpoints: Path, bases: Sequence[Path]) -> None:
+    """A `writable` path stays real, so emptying the checkpoint directory would delete the user's own checkpoints."""
+    own = checkpoints.resolve()
+    for entry in job.writable:
+        for base in bases:
+            real = base.joinpath(Path(entry).expanduser()).resolve()
+            if own.is_relative_to(real) or real.is_relative_to(own):
+                raise ArgumentError("Job.writable", f"{entry!r} overlaps the checkpoint directory {own}. Remove it")
 
 
 def _check_arguments(job: object, machines: object, without: object) -> None:

@@ -53,6 +53,13 @@ def test_wrong_arguments_for_a_job_are_refused() -> None:
         pytorch.Cluster(pytorch.Job(**VALID, resume=lambda _: ""), machines=1)
 
 
+@pytest.mark.parametrize("writable", [".", "out", "out/logs", str(JOBS)])
+def test_a_cluster_cannot_reach_the_real_checkpoints(writable: str) -> None:
+    with pytest.raises(InputError, match="overlaps the checkpoint directory"):
+        pytorch.Cluster(pytorch.Job(**VALID, writable=[writable]), machines=1)
+    pytorch.Cluster(pytorch.Job(**VALID, writable=["logs"]), machines=1)
+
+
 def test_a_job_has_the_properties_whose_needs_it_meets() -> None:
     tests = pytorch.properties(pytorch.Job(**VALID | {"ranks": 1, "checkpoints": None}), without=["train_progress"])
     assert [name for name in vars(tests) if name.startswith("test_")] == [
