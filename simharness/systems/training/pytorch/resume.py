@@ -69,7 +69,7 @@ class _History:
         self._may_round = len(uninterrupted) > _MAX_EXACT_RANKS
         self._exact_steps = max(map(len, self._expected))
         """The first step in which any rank has rounded differently, or the last step. Only later ones begin in another state."""
-        self._skips_by_weights: defaultdict[str, set[int]] = defaultdict(set)
+        self._skips_by_weights: defaultdict[str, list[int]] = defaultdict(list)
         """For the weights that any rank has had: after how many steps."""
         for steps in self._expected:
             self._note_weights(steps, skipped=0)
@@ -103,8 +103,8 @@ class _History:
 
     def _note_weights(self, steps: Sequence[Step], skipped: int) -> None:
         for number, step in enumerate(steps, skipped + 1):
-            self._skips_by_weights[step.weights_before].add(number - 1)
-            self._skips_by_weights[step.weights_after].add(number)
+            self._skips_by_weights[step.weights_before].append(number - 1)
+            self._skips_by_weights[step.weights_after].append(number)
 
     def _compare(self, steps: Sequence[Step], skipped: int, rank: int) -> int:
         """Compare steps with the uninterrupted run, and return the new value of `_exact_steps`."""

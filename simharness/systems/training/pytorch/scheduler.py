@@ -84,7 +84,7 @@ def run_to_end(world: sim.World, machines: Sequence[str], *, is_elastic: bool) -
 
 def _state_of(launched: str | None, latest: str | None, finished: set[str]) -> _State:
     """Take the tokens of a machine's latest launch and of its latest launcher, and those of all finished launches."""
-    has_new_launcher = latest not in (None, launched, *finished)
+    has_new_launcher = latest not in (None, launched) and latest not in finished
     if launched in finished:
         return _State.FINISHED if has_new_launcher else _State.FINISHING
     return _State.FAILED if has_new_launcher else _State.BUSY

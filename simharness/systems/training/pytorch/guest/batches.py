@@ -61,8 +61,8 @@ class BatchTracker(TorchFunctionMode):  # type: ignore[misc]  # mypy does not re
         self._passes: Any = WeakIdKeyDictionary()
         """For each iterator of a loader: its pass, and the number of batches that it has delivered."""
         self._pass_count = 0
-        self.counted: set[Batch] = set()
-        """The batches that have counted. Like the next three, it covers the time since `begin_step`."""
+        self.counted: list[Batch] = []
+        """The batches that have counted, with repeats. Like the next three, it covers the time since `begin_step`."""
         self.epsilon = 0.0
         self.has_batch_norm = False
         self.own_generators: list[Any] = []
@@ -146,7 +146,7 @@ class BatchTracker(TorchFunctionMode):  # type: ignore[misc]  # mypy does not re
             self._marks[output] = frozenset().union(*marks)
 
     def _count(self, batches: Sequence[Batch], _gradients: object) -> None:
-        self.counted.update(batches)
+        self.counted += batches
 
 
 def _is_in_graph(tensor: torch.Tensor) -> bool:

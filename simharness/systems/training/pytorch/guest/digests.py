@@ -3,6 +3,7 @@
 import hashlib
 import math
 import random
+from array import array
 from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
 from typing import Any, Final, ParamSpec, TypeVar
@@ -100,5 +101,5 @@ def random_states() -> dict[str, str]:
     return {
         "torch": digest(torch.get_rng_state()),
         "numpy": digest(np.random.get_state()),  # noqa: NPY002  # scripts use the global generator
-        "random": digest([hash(words), next_gaussian]),
+        "random": digest([array("L", words), next_gaussian]),
     }

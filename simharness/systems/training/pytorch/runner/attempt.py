@@ -142,7 +142,7 @@ class _Supervisor:
         self._ranks = ranks
         self._workspace = workspace
         self._crash = crash
-        """None once it has held_at."""
+        """None once it has struck."""
         self._timeout_seconds = timeout_seconds
         self._last_step_s = real_seconds()
         self._attempt = Attempt([RankLog() for _ in ranks], [[] for _ in ranks])

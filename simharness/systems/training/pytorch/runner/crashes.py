@@ -65,11 +65,11 @@ class Crash(msgspec.Struct, frozen=True, kw_only=True):
 
 def kills_at(points_by_rank: Sequence[Sequence[Point]]) -> list[Crash]:
     """Return each way to kill an attempt that has these points. The simplest come first."""
-    positions = [set(_distinct_positions(points)) for points in points_by_rank]
-    crashes = [Crash(position=position) for position in set().union(*positions)]
+    positions = [list(_distinct_positions(points)) for points in points_by_rank]
+    crashes = [Crash(position=position) for own in positions for position in own]
     if len(positions) > 1:
         crashes += [Crash(position=position, rank=rank) for rank, own in enumerate(positions) for position in own]
-    return sorted(crashes, key=_complexity)
+    return sorted(dict.fromkeys(crashes), key=_complexity)
 
 
 def _complexity(crash: Crash) -> tuple[object, ...]:

@@ -5,6 +5,7 @@ Docker's default profile allows it.
 """
 
 import os
+from collections.abc import Mapping
 from typing import Final, NamedTuple
 
 from simharness.processes.containment import notifications
@@ -19,9 +20,10 @@ _WRITTEN_DESCRIPTOR: Final = {
     **dict.fromkeys(("copy_file_range", "splice"), 2),
 }
 """For each call that writes to an open file: the index of the argument with its descriptor."""
-_CALLS: Final[dict[int, SystemCall]] = {
+_ALL_CALLS: Final[Mapping[int, SystemCall]] = calls_by_number(ARCHITECTURE) if IS_SUPPORTED else {}
+_CALLS: Final = {
     number: call
-    for number, call in (calls_by_number(ARCHITECTURE) if IS_SUPPORTED else {}).items()
+    for number, call in _ALL_CALLS.items()
     if call.resource is Resource.FILE or call.name in _WRITTEN_DESCRIPTOR
 }
 
