@@ -12,8 +12,8 @@ PACKAGE = os.path.join(IMPORT_ROOT, "simharness", "")
 
 PROCESSES = f"{PACKAGE}processes/"
 SYSTEMS = f"{PACKAGE}systems/"
-PYTORCH_PROBE = f"{SYSTEMS}training/pytorch/guest/"
-"""Its hooks are between a user's script and torch, so they are on the stack of most errors."""
+PYTORCH_PROPERTIES = f"{SYSTEMS}training/pytorch/"
+"""It is no system under test, but runs and judges a user's script."""
 TEST_API = (f"{PACKAGE}services/", f"{PACKAGE}pytest_plugin/")
 """The test runners, and `world`."""
 
@@ -36,6 +36,6 @@ WHEEL_COMMIT = f"{PACKAGE}_commit.txt"
 
 def is_harness_file(file: str) -> bool:
     """Tell whether a file is part of the harness. The bundled systems and their properties are code under test."""
-    if file.startswith(PYTORCH_PROBE):
+    if file.startswith(PYTORCH_PROPERTIES):
         return True
     return file.startswith(PACKAGE) and not file.startswith((SYSTEMS, WHEEL_LIBRARY))

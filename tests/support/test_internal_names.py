@@ -21,8 +21,9 @@ from tests.services.apps import cases
 from tests.services.test_runs import FAILURES, scenario_of
 from tests.stateful.running import REPO, project, run_pytest
 
-INTERNAL_NAME = re.compile(r"(?<!\.)simharness(?:\.[a-z_]+\.\w+|/[\w/]+\.py)")
-TORCHRUN = REPO / "properties/real/torchrun/findings/restarted_node_never_rejoins/scenario.toml"
+PUBLIC_PROGRAM = r'simharness\.systems\.training\.pytorch"'
+"""The machines of a `pytorch.Cluster` run the package that its test imports, so that name cannot change either."""
+INTERNAL_NAME = re.compile(rf"(?<!\.)(?!{PUBLIC_PROGRAM})simharness(?:\.[a-z_]+\.\w+|/[\w/]+\.py)")
 RACE = """
 import threading, time
 
@@ -49,15 +50,7 @@ def test_no_saved_file_of_the_repository_names_a_module() -> None:
     files = [file.relative_to(REPO) for folder in folders for file in REPO.joinpath(folder).rglob("*.toml*")]
     kept = [file for file in files if not any(part.startswith(".") for part in file.parts)]  # not the output of runs
     assert len(kept) > 100
-    kept = [file for file in kept if REPO / file != TORCHRUN]  # see the next test
     assert [file for file in kept if INTERNAL_NAME.search(REPO.joinpath(file).read_text("utf-8"))] == []
-
-
-@pytest.mark.xfail(
-    strict=True, reason="the command of a `pytorch.Cluster` names the modules of its launcher and its ranks"
-)
-def test_the_saved_file_of_a_cluster_names_no_module() -> None:
-    assert not INTERNAL_NAME.search(TORCHRUN.read_text("utf-8"))
 
 
 @pytest.mark.slow

@@ -86,6 +86,26 @@ def test_tqdm_depends_only_on_its_own_variables(packages: Path, variable: str, p
     assert run({"a": python("-c", dedent(code), env={"TQDM_NCOLS": "9"})}).printed() == [printed, "True True"]
 
 
+@pytest.mark.parametrize(("variable", "printed"), [("OTHER", "True"), ("TMPDIR", "False")])
+def test_dill_is_shared_unless_the_temporary_directory_changes(packages: Path, variable: str, printed: str) -> None:
+    sources = {
+        "__init__.py": "from . import _dill, session",
+        "_dill.py": "",
+        "session.py": "from tempfile import gettempdir\nDIRECTORY = gettempdir()",
+    }
+    (packages / "dill").mkdir()
+    for name, text in sources.items():
+        (packages / "dill" / name).write_text(text)
+    code = f"""
+        import os, sys
+        print("dill" in sys.modules)
+        os.environ["{variable}"] = "/var/tmp"
+        import dill
+        print(dill.session.DIRECTORY == os.environ["TMPDIR"], dill.session.gettempdir() == os.environ["TMPDIR"])
+    """
+    assert run({"a": python("-c", dedent(code))}).printed() == [printed, "True True"]
+
+
 @needs(packages=("torch",))
 @pytest.mark.nightly
 def test_a_stale_module_of_torch_is_refused() -> None:

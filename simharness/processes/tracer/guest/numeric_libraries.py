@@ -67,6 +67,8 @@ _GENERATORS: Final = {
     ),
 }
 _TEMPORARY_DIRECTORY: Final = "/tmp"  # noqa: S108  # each peer has a private /tmp
+_BEFORE_DIRECTORY_PROBE: Final = ("torch._inductor.runtime.cache_dir_utils", "dill._dill")
+"""Modules that their package imports shortly before it calls `tempfile.gettempdir`."""
 
 
 class NumericLibraries:
@@ -77,12 +79,12 @@ class NumericLibraries:
         self._checks: list[Callable[[], bool]] = []
         """For each generator, tells whether its state has changed since its module was imported."""
         self._repairs = ExitStack()
+        """Each copy runs them, in reverse order, so a function that was replaced twice is restored too."""
         for name, generator in _GENERATORS.items():
             self._after_shared_import(name, partial(self._watch_generator, generator))
         self._after_shared_import("sympy.core.symbol", self._defer_dummy_index)
-        self._after_shared_import("torch._inductor.runtime.cache_dir_utils", self._skip_directory_probe)
-        self._after_shared_import("dill._dill", _skip_directory_probe_of_dill)
-        self._after_shared_import("dill.session", _forget_temporary_directory)
+        for name in _BEFORE_DIRECTORY_PROBE:
+            self._after_shared_import(name, self._skip_directory_probe)
         self._after_shared_import("tqdm.utils", _hide_other_variables_from_tqdm)
         self._after_shared_import("tqdm.std", _read_variables_of_tqdm)
 
@@ -109,21 +111,18 @@ class NumericLibraries:
         dummy._prng.seed()  # it now counts as unused, see `randomness.py`
         self._repairs.callback(lambda: setattr(dummy, "_base_dummy_index", dummy._prng.randint(10**6, 9 * 10**6)))
 
-    def _skip_directory_probe(self, module: Any) -> None:
-        """Tell torch the result of `gettempdir`, which would write a file with a random name, and cache its answer."""
-        if os.environ.get("TMPDIR") == _TEMPORARY_DIRECTORY:
-            self._repairs.callback(setattr, module, "tempfile", module.tempfile)
-            module.tempfile = SimpleNamespace(gettempdir=lambda: _TEMPORARY_DIRECTORY)
+    def _skip_directory_probe(self, _module: Any) -> None:
+        """Keep `gettempdir` from writing a file with a random name, and from caching its answer for all copies."""
+        tempfile: Any = importlib.import_module("tempfile")
+        probe: Callable[[], str] = tempfile.gettempdir
 
+        def gettempdir() -> str:  # a library may keep this function, and call it in a copy
+            if self._is_template and tempfile.tempdir is None and os.environ.get("TMPDIR") == _TEMPORARY_DIRECTORY:
+                return _TEMPORARY_DIRECTORY
+            return probe()
 
-def _skip_directory_probe_of_dill(_module: Any) -> None:
-    """`dill.session`, which dill imports next, calls `gettempdir` too. It keeps the result only as a default path."""
-    if os.environ.get("TMPDIR") == _TEMPORARY_DIRECTORY:
-        importlib.import_module("tempfile").tempdir = _TEMPORARY_DIRECTORY  # type: ignore[attr-defined]  # a module of any name
-
-
-def _forget_temporary_directory(_module: Any) -> None:
-    importlib.import_module("tempfile").tempdir = None  # type: ignore[attr-defined]  # as above
+        tempfile.gettempdir = gettempdir
+        self._repairs.callback(setattr, tempfile, "gettempdir", probe)
 
 
 def _hide_other_variables_from_tqdm(utils: Any) -> None:

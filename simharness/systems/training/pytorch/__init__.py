@@ -14,8 +14,10 @@ Terms:
 - Run: the attempts from an empty checkpoint directory to the end of the job.
 - Uninterrupted run: a run without a crash. All other runs are compared with it.
 
-Start reading at `suite.py`. `records.py` has what `guest/probe.py` observes. `gradients.py`, `samples.py` and
-`resume.py` judge it, and `runner/` starts and kills the processes. Only `guest/` imports torch.
+Start reading at `suite.py`. `records.py` has what `guest/probe.py` observes. `gradients.py`, `samples.py`,
+`resume.py` and `checkpoints.py` judge it, and `runner/` starts and kills the processes.
+`crash_search.py` draws the crashes. A `Cluster` starts at `cluster.py` instead.
+Only `guest/` and `__main__.py` import torch.
 
 Example:
     >>> from simharness.systems.training import pytorch

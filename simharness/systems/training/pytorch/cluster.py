@@ -7,10 +7,10 @@ acts as the scheduler of both (`scheduler.py`).
 
 import shutil
 import sys
-from collections.abc import Collection, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path, PurePath
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -18,17 +18,24 @@ import simharness as sim
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
 from simharness.systems.training.pytorch import cluster_protocol as protocol
-from simharness.systems.training.pytorch import gradients, samples, scheduler
+from simharness.systems.training.pytorch import gradients, listings, samples, scheduler
 from simharness.systems.training.pytorch.job import Job, leading_imports, project_of, words_of
 from simharness.systems.training.pytorch.records import Logs
 from simharness.systems.training.pytorch.references import require_same_run, require_steps
-from simharness.systems.training.pytorch.resume import check_resumes
-from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError, NotApplicableError
+from simharness.systems.training.pytorch.resume import check_resumes, possible_skips
+from simharness.systems.training.pytorch.verdicts import (
+    ClaimFailedError,
+    InconclusiveError,
+    NotApplicableError,
+    check_without,
+    describe_inconclusive,
+)
 
 if TYPE_CHECKING:
     from simharness.simulator.scenario.mutations import Mutation
 
-_GUEST: Final = "simharness.systems.training.pytorch.guest"
+_PROGRAM: Final = ("-m", "simharness.systems.training.pytorch")
+"""The launcher and the workers, see `__main__.py`."""
 _NODE: Final = "node"
 _REFERENCE: Final = "reference"
 _EMPTY_DIRECTORY: Final = "/checkpoints"
@@ -45,6 +52,15 @@ _CLAIMS: Final = {
     "train_epochs_shuffled": samples.check_epochs_shuffled,
 }
 """The claims about the uninterrupted run. With several machines, they also catch a `LOCAL_RANK` that should be `RANK`."""
+_KEEPS_CHECKPOINTS: Final = "train_keeps_checkpoints"
+
+
+class _Reference(NamedTuple):
+    """What the service `reference` has shown."""
+
+    uninterrupted: Logs
+    checkpoint_kinds: set[str] | None
+    """None if the claim that needs them is left out."""
 
 
 class Cluster:
@@ -60,7 +76,7 @@ class Cluster:
         elastic: If False, the scheduler restarts all machines' `torchrun` when one fails. If True, `torchrun` uses
             the c10d rendezvous and must take a restarted machine back by itself, unless that machine hosts the
             rendezvous, or is lost before the job trains.
-        without: The names of claims about the uninterrupted run to leave out, such as `"train_sample_accounting"`.
+        without: The names of claims to leave out, such as `"train_sample_accounting"` or `"train_keeps_checkpoints"`.
 
     Attributes:
         system: The system to pass to `sim.test`.
@@ -85,7 +101,7 @@ class Cluster:
         self._job = job
         self._machines = machines
         self._is_elastic = elastic
-        self._claims = {name: check for name, check in _CLAIMS.items() if name not in without}
+        self._without = without
         self._checkpoints = str(PurePath(job.checkpoints)) if PurePath(job.checkpoints).parts else _EMPTY_DIRECTORY
         self._volumes = [protocol.ORDERS, self._checkpoints] if machines > 1 else [protocol.ORDERS]
         test_file = sys._getframe(1).f_globals.get("__file__", "./module")  # noqa: SLF001  # the caller's file
@@ -118,7 +134,7 @@ class Cluster:
             env=job.environment(),
             volumes=self._volumes,
             writable=list(job.writable),
-            preload=[f"{_GUEST}.probe", *dict.fromkeys(imported.module for imported in imports)],
+            preload=list(dict.fromkeys(imported.module for imported in imports)),
             # These only say that a worker has ended, or that the scheduler has stopped the launch.
             tolerate=["ChildFailedError", "SignalException", "exit signal 15", "exit signal 9"],
             **own_disk,
@@ -136,45 +152,41 @@ class Cluster:
             resume=() if callable(resume) else words_of(resume, "resume"),
             resume_function=f"{resume.__module__}:{resume.__name__}" if callable(resume) else None,
         )
-        return [
-            "python",
-            "-m",
-            f"{_GUEST}.launcher",
-            msgspec.json.encode(launch).decode(),
-            "-m",
-            f"{_GUEST}.simulated_rank",
-        ]
+        return ["python", *_PROGRAM, msgspec.json.encode(launch).decode(), *_PROGRAM]
 
-    def _run_reference(self, world: sim.World) -> Logs:
+    def _run_reference(self, world: sim.World) -> _Reference:
         """Make and judge the uninterrupted run, and leave an empty checkpoint directory."""
         uninterrupted, *restarts = self._run(world, _REFERENCE)
         if restarts:
             raise ClaimFailedError("the job does not finish, even without a fault")
         require_steps(uninterrupted)
-        for name, check in self._claims.items():
-            try:
-                with suppress(NotApplicableError):
+        for name, check in _CLAIMS.items():
+            if name not in self._without:
+                with _judging(name):
                     check(uninterrupted)
-            except InconclusiveError as reason:
-                remedy = f'To do without this claim, pass `without=["{name}"]`'
-                raise InconclusiveError(f"Inconclusive: {reason}. {remedy}") from None
 
         # A job that always starts again from the beginning would equal the uninterrupted run too.
-        if check_resumes(self._run(world, _REFERENCE), uninterrupted)[1:] == [0]:
+        attempts = self._run(world, _REFERENCE)
+        check_resumes(attempts, uninterrupted)
+        if 0 in possible_skips(attempts, uninterrupted)[-1]:
             raise ClaimFailedError(
                 "the finished job starts again at step 1, so it does not resume from its checkpoint directory. "
                 "If it needs arguments to resume, give them as `resume`"
             )
+        kinds = None
+        if _KEEPS_CHECKPOINTS not in self._without:
+            with _judging(_KEEPS_CHECKPOINTS):
+                kinds = listings.learn_kinds(uninterrupted, restarted=attempts[-1])
         if self._machines > 1:
             for entry in sorted(Path(self._checkpoints).iterdir()):
                 if entry.is_dir() and not entry.is_symlink():
                     shutil.rmtree(entry)
                 else:
                     entry.unlink()
-        return uninterrupted
+        return _Reference(uninterrupted, kinds)
 
     def check(self, world: sim.World, *kinds: "type[Mutation]", **options: Any) -> None:
-        """Run the job under faults, and assert that it finishes and takes the steps of the uninterrupted run.
+        """Run the job under faults, and assert that it finishes, takes the steps of the uninterrupted run, and loses no checkpoint.
 
         Args:
             world: The argument of the test function.
@@ -184,16 +196,30 @@ class Cluster:
         default_kinds = (sim.fault.Restart, sim.fault.Partition) if self._machines > 1 else (sim.fault.Restart,)
         with world.faults(*(kinds or default_kinds), **{**_FAULT_OPTIONS, **options}):
             attempts = self._run(world, _NODE)
+        uninterrupted, checkpoint_kinds = world.prepared
         if len(attempts) == 1:
-            require_same_run(attempts[0], world.prepared)
-        else:
-            check_resumes(attempts, world.prepared)
+            require_same_run(attempts[0], uninterrupted)
+            return
+        check_resumes(attempts, uninterrupted)
+        if checkpoint_kinds is not None:
+            listings.check_keeps_checkpoints(attempts, uninterrupted, checkpoint_kinds, is_local=self._machines == 1)
 
     def _run(self, world: sim.World, service: str) -> list[Logs]:
         """Run the job to its end on the machines of a service, and return all attempts that they have made so far."""
         machines = self.system.peers(service)
         scheduler.run_to_end(world, machines, is_elastic=self._is_elastic)
         return scheduler.attempts_on(world, machines, self._job.ranks)
+
+
+@contextmanager
+def _judging(claim: str) -> Iterator[None]:
+    """Accept a claim that does not apply, and add the remedy to one that is Inconclusive."""
+    try:
+        yield
+    except NotApplicableError:
+        pass
+    except InconclusiveError as reason:
+        raise InconclusiveError(describe_inconclusive(reason, claim)) from None
 
 
 def _refuse_writable_checkpoints(job: Job, checkpoints: Path, bases: Sequence[Path]) -> None:
@@ -211,8 +237,7 @@ def _check_arguments(job: object, machines: object, without: object) -> None:
         raise ArgumentError("pytorch.Cluster(job)", f"must be a `pytorch.Job` with `checkpoints`, not {shown(job)}")
     if type(machines) is not int or machines < 1 or job.ranks % machines:
         raise ArgumentError("pytorch.Cluster(machines)", f"must divide the {job.ranks} ranks; it is {shown(machines)}")
-    if not isinstance(without, list | tuple | set) or any(name not in _CLAIMS for name in without):
-        raise ArgumentError("pytorch.Cluster(without)", f"must be a list of these names: {', '.join(_CLAIMS)}")
+    check_without(without, [*_CLAIMS, _KEEPS_CHECKPOINTS], "pytorch.Cluster(without)")
     if callable(job.resume) and not getattr(job.resume, "__qualname__", "").isidentifier():
         raise ArgumentError(
             "Job.resume", "must be a function at the top level of a module, so that a simulated machine can import it"

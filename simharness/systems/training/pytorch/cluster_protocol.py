@@ -28,6 +28,8 @@ RANK_FINISHED: Final = "TrainRankFinished"
 """The event kind for a script that has ended without an error."""
 RECORD: Final = "TrainRecord"
 """The event kind for a record of the probe. It has the process's `token`, and the `record` as JSON."""
+LISTING: Final = "TrainListing"
+"""The event kind for a `Listing`, with the same fields."""
 
 
 class Launch(msgspec.Struct, frozen=True, kw_only=True):

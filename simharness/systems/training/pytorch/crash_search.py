@@ -9,12 +9,10 @@ Each example runs at most once. Real processes need not repeat exactly, and a fa
 seen stays a failure.
 """
 
-import re
-from collections import Counter
+import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from functools import cached_property
-from itertools import pairwise
+from functools import cached_property, partial
 from random import Random
 from typing import Final, NamedTuple
 
@@ -23,8 +21,10 @@ from hypothesis import strategies as st
 from hypothesis.errors import NoSuchExample, Unsatisfiable
 from msgspec.structs import replace
 
+from simharness.systems.training.pytorch import checkpoints
+from simharness.systems.training.pytorch.records import Logs
 from simharness.systems.training.pytorch.references import References, quote_output
-from simharness.systems.training.pytorch.resume import check_resumes, check_resumes_resized
+from simharness.systems.training.pytorch.resume import check_resumes, check_resumes_resized, possible_skips
 from simharness.systems.training.pytorch.runner.attempt import Attempt
 from simharness.systems.training.pytorch.runner.crashes import Crash, Position, Signal, kills_at
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError
@@ -39,8 +39,6 @@ class Result(NamedTuple):
     """A judged run."""
 
     attempts: list[Attempt]
-    skips: list[int | None]
-    """The number of steps that each attempt has skipped, if that is known."""
     error: ClaimFailedError | InconclusiveError | None
 
 
@@ -89,88 +87,92 @@ class Examples:
         if example not in self._runs:
             self._runs[example] = self._references.runner.run(example)
         attempts = self._runs[example]
-        error = None
-        if attempts[-1].error:
-            error = ClaimFailedError(
-                f"the job does not finish: {attempts[-1].error}\n{quote_output(attempts[-1])}".rstrip()
-            )
-        return Result(attempts, [None] * len(attempts), error)
+        if not attempts[-1].error:
+            return Result(attempts, None)
+        text = f"the job does not finish: {attempts[-1].error}\n{quote_output(attempts[-1])}"
+        return Result(attempts, ClaimFailedError(text.rstrip()))
 
     def resumes(self, example: Example) -> Result:
-        """Judge whether the job finishes, equals the uninterrupted run, and has used its latest checkpoint."""
-        result = self._compared(example)
-        if result.error is None:
-            try:
-                self._check_rollbacks(example, result)
-            except ClaimFailedError as violation:
-                return result._replace(error=violation)
-        return result
+        """Judge whether the job finishes and equals the uninterrupted run."""
+        return self._judged(example, self._check_resumes)
 
-    def _compared(self, example: Example) -> Result:
-        uninterrupted = self._references.deterministic().logs
-        result = self.finishes(example)
-        if result.error is not None:
-            return result
-        logs = [attempt.logs for attempt in result.attempts]
-        try:
-            if example[0].restart_ranks is not None and len(logs) > 1:
-                return result._replace(skips=[0, check_resumes_resized(logs[-1], uninterrupted)])
-            return result._replace(skips=check_resumes(logs, uninterrupted))
-        except (ClaimFailedError, InconclusiveError) as verdict:
-            return result._replace(error=verdict)
+    def keeps_checkpoints(self, example: Example, kinds: set[str]) -> Result:
+        """Judge whether the job finishes, and each attempt continues from the latest complete checkpoint."""
+        return self._judged(example, partial(self._check_keeps_checkpoints, kinds))
 
-    def _check_rollbacks(self, example: Example, result: Result) -> None:
-        """Check that no attempt goes back behind a checkpoint that the job is known to have had."""
-        skips = result.skips
-        for earlier, later in pairwise(skips):
-            if earlier is not None and later is not None and later < earlier:
-                raise ClaimFailedError(
-                    f"the job goes back to step {later + 1}, although it has resumed at step {earlier + 1} before"
-                )
+    def has_known_starts(self, example: Example) -> Result:
+        """Judge whether the job finishes, and `skips` can tell where each attempt begins."""
+        return self._judged(example, lambda example, _: self.skips(example))
 
-        crash = example[0]
-        # A crash of all ranks before a step comes after the previous save. Any other may interrupt it.
-        is_after_save = crash.position.change is None and crash.rank is None
-        complete = [steps for steps in self._saves if steps < crash.position.steps + is_after_save]
-        if complete and len(skips) > 1 and skips[1] is not None and skips[1] < complete[-1]:
-            raise ClaimFailedError(
-                f"the job goes back to step {skips[1] + 1}, so it has lost the checkpoint that it saved after step {complete[-1]}"
-            )
+    def skips(self, example: Example) -> list[list[int]]:
+        """Return the `possible_skips` of an example."""
+        return possible_skips([attempt.logs for attempt in self.finishes(example).attempts], self._uninterrupted)
 
     @cached_property
     def last_kill(self) -> Example:
         """A kill of all ranks before the last step."""
-        return (Crash(position=Position(len(self._references.with_checkpoints().logs[0].steps) - 1)),)
+        return (Crash(position=Position(len(self._uninterrupted[0].steps) - 1)),)
 
-    @cached_property
-    def _saves(self) -> list[int]:
-        """The steps after which the job has written the same kinds of files as for a checkpoint that it resumes from.
+    def checkpoint_kinds(self) -> set[str]:
+        """Return the kinds of files from which the job resumes after `last_kill`. That example must have known starts."""
+        saves = _complete_saves(self._references.with_checkpoints(), crash=None)
+        return checkpoints.checkpoint_kinds(saves, resumed_after=min(self.skips(self.last_kill)[-1], default=0))
 
-        Other writes may be logs, or exports that a restart cannot use.
-        """
-        resumed_after = self._compared(self.last_kill).skips[-1]
-        files = _files_by_step(self._references.with_checkpoints())
-        if resumed_after not in files:
-            return []
-        # A name that occurs only once is that of a temporary file.
-        occurrences = Counter(name for names in files.values() for name in names)
-        needed = {name for name in files[resumed_after] if occurrences[name] > 1} or files[resumed_after]
-        return sorted(steps for steps, names in files.items() if steps and needed <= names)
+    @property
+    def _uninterrupted(self) -> Logs:
+        return self._references.deterministic().logs
+
+    def _judged(self, example: Example, check: Callable[[Example, list[Attempt]], object]) -> Result:
+        result = self.finishes(example)
+        if result.error is None:
+            try:
+                check(example, result.attempts)
+            except (ClaimFailedError, InconclusiveError) as verdict:
+                return result._replace(error=verdict)
+        return result
+
+    def _check_resumes(self, example: Example, attempts: list[Attempt]) -> None:
+        if example[0].restart_ranks is not None and len(attempts) > 1:
+            check_resumes_resized(attempts[-1].logs, self._uninterrupted)
+        else:
+            check_resumes([attempt.logs for attempt in attempts], self._uninterrupted)
+        expected = self._references.uninterrupted().final_files
+        for name, is_complete in attempts[-1].final_files.items():
+            if expected.get(name) and not is_complete:
+                raise ClaimFailedError(f"the job finishes, but leaves `{name}` half written")
+
+    def _check_keeps_checkpoints(self, kinds: set[str], example: Example, attempts: list[Attempt]) -> None:
+        latest = 0
+        for attempt, skips, crash in zip(attempts, self.skips(example), (*example, None), strict=False):
+            if not skips:
+                continue
+            checkpoints.check_start(skips, latest)
+            saved_after = checkpoints.checkpoint_steps(_complete_saves(attempt, crash), kinds)
+            latest = max(latest, min(skips) + max(saved_after, default=0))
 
 
-def _files_by_step(attempt: Attempt) -> dict[int, set[str]]:
-    """Return the files that the ranks create in the checkpoint directory after each step, with their numbers left out.
-
-    Return none if another thread creates one, because an asynchronous save may end many steps later.
-    """
-    files: dict[int, set[str]] = {}
-    for points in attempt.points:
+def _complete_saves(attempt: Attempt, crash: Crash | None) -> checkpoints.Saves:
+    """Return the saves that all ranks had finished before the crash."""
+    end = Position(sys.maxsize)
+    have_all_exited = all(points and points[-1].is_exit for points in attempt.points)  # as after a clean shutdown
+    if crash is not None and not have_all_exited:
+        # A crash of all ranks before a step comes after the previous save. Any other may interrupt it.
+        is_after_save = crash.position.change is None and crash.rank is None
+        end = crash.position if is_after_save else Position(crash.position.steps, change=0)
+    creations = []
+    for log, points in zip(attempt.logs, attempt.points, strict=True):
         for position, change, _ in points:
-            if change and change.is_checkpoint and change.operation in ("open", "rename"):
-                if change.is_in_background:
-                    return {}
-                files.setdefault(position.steps, set()).add(re.sub(r"\d+", "N", change.path))
-    return files
+            if (
+                change
+                and change.is_checkpoint
+                and change.operation in ("open", "rename")
+                and position.order < end.order
+            ):
+                steps = min(
+                    position.steps, len(log.steps)
+                )  # a signal handler may save and exit in a step that has begun
+                creations.append(checkpoints.Creation(steps, change.path, change.is_in_background))
+    return checkpoints.saves_of(creations, attempt.logs)
 
 
 class CrashSearch:

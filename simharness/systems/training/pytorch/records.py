@@ -4,6 +4,7 @@ A *digest* is a short hash of exact bytes. The digest of several tensors does no
 """
 
 from dataclasses import dataclass, field
+from enum import Enum
 
 import msgspec
 
@@ -124,6 +125,39 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """Whether the gradient of the optimizer's previous step was not zeroed, and so is part of this one."""
     has_overflowed: bool
     """Whether a backward pass since the previous step had an infinite gradient, for which `GradScaler` skips a step."""
+    saved_tensors: dict[str, str] = {}
+    """What the script has saved between this step and the next. `RankLog` collects it from `SavedTensors`."""
+
+
+class SavedTensors(msgspec.Struct, frozen=True, tag=True):
+    """The script saves tensors that have the shape of a parameter."""
+
+    names: dict[str, str]
+    """The name of each tensor, by its digest."""
+
+
+Observation = LoaderPass | Step | SavedTensors
+"""What the probe reports."""
+
+
+class Moment(Enum):
+    """When a `Listing` is made."""
+
+    START = "start"
+    BEFORE_STEP = "before step"
+    DURING_STEP = "during step"
+    """The training has not moved on since the previous listing, so any change was made in the background."""
+    EXIT = "exit"
+
+
+class Listing(msgspec.Struct, frozen=True, tag=True):
+    """The checkpoint directory of a `Cluster`, as rank 0 sees it."""
+
+    moment: Moment
+    steps: int
+    """The number of steps that the rank has finished in this attempt."""
+    files: dict[str, str]
+    """The digest of each file, by its path. A file keeps its digest when it is only appended to, as a log is."""
 
 
 class Waiting(msgspec.Struct, frozen=True, tag=True):
@@ -138,7 +172,7 @@ class Raised(msgspec.Struct, frozen=True, tag=True):
     description: str
 
 
-Record = LoaderPass | Step | Waiting | Raised
+Record = Observation | Waiting | Raised
 
 
 @dataclass
@@ -147,13 +181,19 @@ class RankLog:
 
     steps: list[Step] = field(default_factory=list)
     passes: dict[int, LoaderPass] = field(default_factory=dict)
+    listings: list[Listing] = field(default_factory=list)
 
-    def add(self, record: LoaderPass | Step) -> None:
+    def add(self, record: Observation | Listing) -> None:
         """Keep a record."""
         if isinstance(record, Step):
             self.steps.append(record)
-        else:
+        elif isinstance(record, LoaderPass):
             self.passes[record.number] = record
+        elif isinstance(record, Listing):
+            self.listings.append(record)
+        elif self.steps:
+            step = self.steps[-1]
+            self.steps[-1] = msgspec.structs.replace(step, saved_tensors=step.saved_tensors | record.names)
 
 
 Logs = list[RankLog]

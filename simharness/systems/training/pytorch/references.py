@@ -58,6 +58,7 @@ class References:
 
     def __init__(self, runner: Runner) -> None:
         self.runner = runner
+        self._is_deterministic = False
 
     @cached_property
     def _first(self) -> Attempt:
@@ -78,7 +79,9 @@ class References:
     def deterministic(self) -> Attempt:
         """Like `uninterrupted`, but refuse a job whose second run differs."""
         first = self.uninterrupted()
-        require_same_run(_finished(self._second).logs, first.logs)
+        if not self._is_deterministic:
+            require_same_run(_finished(self._second).logs, first.logs)
+            self._is_deterministic = True
         return first
 
     def with_checkpoints(self) -> Attempt:

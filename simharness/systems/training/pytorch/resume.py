@@ -8,6 +8,8 @@ are summed depends on DDP's buckets, which it rearranges after the first step of
 restart then changes the rounding. From the first step whose gradient is rounded differently, weights
 and optimizer states are no longer compared, and gradients need only agree within a tolerance. A later
 attempt may then continue from weights that only an earlier attempt had.
+
+Buffers and saved tensors are compared on rank 0, for as long as the steps are equal bit for bit.
 """
 
 from collections import defaultdict
@@ -30,28 +32,43 @@ _MAX_EXACT_RANKS: Final = 2
 _SHOWN_SAMPLES: Final = 8
 
 
-def check_resumes(attempts: Sequence[Logs], uninterrupted: Logs) -> list[int | None]:
-    """Check the attempts of a run, of which the last has finished. All have the ranks of the uninterrupted run.
-
-    Returns:
-        For each attempt, the number of steps that it has skipped. None if it has taken no step.
-    """
+def check_resumes(attempts: Sequence[Logs], uninterrupted: Logs) -> None:
+    """Check the attempts of a run, of which the last has finished. All have the ranks of the uninterrupted run."""
     history = _History(uninterrupted)
-    skips: list[int | None] = []
     last_steps: dict[int, int] = {}  # of each rank, in the latest attempt that has taken any
     for logs in attempts:
-        skipped_by_rank = {rank: history.add(rank, log.steps) for rank, log in enumerate(logs) if log.steps}
-        skips.append(min(skipped_by_rank.values(), default=None))
-        if skipped_by_rank:
-            last_steps = {rank: skipped + len(logs[rank].steps) for rank, skipped in skipped_by_rank.items()}
+        reached = {rank: history.check_and_add(rank, log.steps) for rank, log in enumerate(logs) if log.steps}
+        last_steps = reached or last_steps
 
     must_finish = list(range(len(uninterrupted)))
-    if skips[-1] is None:
+    if not any(log.steps for log in attempts[-1]):
         # The last attempt has found nothing left to do. One rank may have saved after the others had died.
         must_finish = [max(must_finish, key=lambda rank: last_steps.get(rank, 0))]
     for rank in must_finish:
         _check_end(rank, last_steps.get(rank, 0), len(uninterrupted[rank].steps))
-    return skips
+
+
+def possible_skips(attempts: Sequence[Logs], uninterrupted: Logs) -> list[list[int]]:
+    """Return for each attempt of a run how many steps it may have skipped, without comparing its steps.
+
+    That is usually one number. Several fit if a step changes nothing, as with a learning rate of zero.
+    The list is empty for an attempt without a step.
+
+    Raises:
+        ClaimFailedError: If an attempt begins with unknown weights.
+    """
+    history = _History(uninterrupted)
+    skips_by_attempt: list[list[int]] = []
+    for logs in attempts:
+        rank = next((rank for rank, log in enumerate(logs) if log.steps), None)
+        if rank is None:
+            skips_by_attempt.append([])
+            continue
+        steps = logs[rank].steps
+        skips = history.skips_for(steps[0], rank) if skips_by_attempt else [0]
+        history.add_weights(steps, skips[0])
+        skips_by_attempt.append(skips)
+    return skips_by_attempt
 
 
 def _check_end(rank: int, last_step: int, expected: int) -> None:
@@ -68,43 +85,42 @@ class _History:
         self._expected = [log.steps for log in uninterrupted]
         self._may_round = len(uninterrupted) > _MAX_EXACT_RANKS
         self._exact_steps = max(map(len, self._expected))
-        """The first step in which any rank has rounded differently, or the last step. Only later ones begin in another state."""
-        self._skips_by_weights: defaultdict[str, list[int]] = defaultdict(list)
+        """The number of steps that must begin in the same state, bit for bit. It drops when a gradient is rounded differently."""
+        self._skips_by_weights: defaultdict[str, set[int]] = defaultdict(set)
         """For the weights that any rank has had: after how many steps."""
         for steps in self._expected:
-            self._note_weights(steps, skipped=0)
+            self.add_weights(steps, skipped=0)
 
-    def add(self, rank: int, steps: Sequence[Step]) -> int:
-        """Check the steps of one rank in one attempt. Return how many steps it has skipped."""
+    def check_and_add(self, rank: int, steps: Sequence[Step]) -> int:
+        """Check the steps of one rank in one attempt. Return the number of its last step, counted from the start of the run."""
         errors = []
-        for skipped in self.possible_skips(steps[0], rank):
+        for skipped in self.skips_for(steps[0], rank):
             try:
                 self._exact_steps = self._compare(steps, skipped, rank)
             except (ClaimFailedError, InconclusiveError) as error:
                 errors.append(error)
             else:
-                self._note_weights(steps, skipped)
-                return skipped
+                self.add_weights(steps, skipped)
+                return skipped + len(steps)
         raise errors[0]
 
-    def possible_skips(self, first: Step, rank: int) -> list[int]:
-        """Return the numbers of skipped steps that fit the weights of an attempt's first step, the likeliest first.
+    def skips_for(self, first: Step, rank: int) -> list[int]:
+        """Return the numbers of skipped steps that fit the weights of an attempt's first step, in ascending order.
 
-        Several may fit, if a learning rate is zero or the job has several optimizers.
+        Several may fit, if a learning rate is zero or the job has several optimizers. The optimizer state then
+        decides, unless it fits none of them, because it was lost or is rounded differently.
         """
-        expected = self._expected[rank]
         if first.weights_before not in self._skips_by_weights:
             raise ClaimFailedError(f"rank {rank}: the job continues from weights that it has never had")
+        skips = sorted(self._skips_by_weights[first.weights_before])
+        states = {skipped: step.optimizer_state for skipped, step in enumerate(self._expected[rank])}
+        return [skipped for skipped in skips if states.get(skipped) == first.optimizer_state] or skips
 
-        def unlikeliness(skipped: int) -> tuple[bool, int]:
-            return skipped >= len(expected) or expected[skipped].optimizer_state != first.optimizer_state, skipped
-
-        return sorted(self._skips_by_weights[first.weights_before], key=unlikeliness)
-
-    def _note_weights(self, steps: Sequence[Step], skipped: int) -> None:
+    def add_weights(self, steps: Sequence[Step], skipped: int) -> None:
+        """Let later attempts continue from the weights of these steps."""
         for number, step in enumerate(steps, skipped + 1):
-            self._skips_by_weights[step.weights_before].append(number - 1)
-            self._skips_by_weights[step.weights_after].append(number)
+            self._skips_by_weights[step.weights_before].add(number - 1)
+            self._skips_by_weights[step.weights_after].add(number)
 
     def _compare(self, steps: Sequence[Step], skipped: int, rank: int) -> int:
         """Compare steps with the uninterrupted run, and return the new value of `_exact_steps`."""
@@ -170,6 +186,16 @@ def _effects(step: Step, expected: Step, rank: int, *, is_same_gradient: bool) -
     # The other ranks may lose their own statistics, because DDP gives them those of rank 0.
     if rank == 0 and step.buffers != expected.buffers:
         return ["the buffers of the model, such as the statistics of BatchNorm"]
+    if rank == 0 and step.gradient == expected.gradient:
+        return _saved_differences(step.saved_tensors, expected.saved_tensors)
+    return []
+
+
+def _saved_differences(saved: dict[str, str], expected: dict[str, str]) -> list[str]:
+    """An attempt may save more than expected, as on SIGTERM, or less, if it crashes. It may not save another value under a name."""
+    missing = {name for digest, name in expected.items() if digest not in saved}
+    if changed := [name for digest, name in saved.items() if digest not in expected and name in missing]:
+        return [f"the tensors that it then saves, such as `{changed[0]}`. Is a moving average not restored?"]
     return []
 
 
@@ -179,8 +205,11 @@ def _shown_samples(steps: GlobalStep) -> str:
     return f"[{', '.join(map(str, indices[:_SHOWN_SAMPLES]))}{more}]"
 
 
-def check_resumes_resized(resumed: Logs, uninterrupted: Logs) -> int | None:
-    """Check an attempt that has another number of ranks than the crashed one. Return the number of skipped steps.
+def check_resumes_resized(resumed: Logs, uninterrupted: Logs) -> None:
+    """Check an attempt that has another number of ranks than the crashed one.
+
+    The other ranks round differently. So weights, optimizer state and gradient are compared only in the first
+    step, and buffers and saved tensors not at all.
 
     Args:
         resumed: The attempt, which has finished.
@@ -190,13 +219,13 @@ def check_resumes_resized(resumed: Logs, uninterrupted: Logs) -> int | None:
     steps = global_steps(resumed)
     if not steps:
         raise ClaimFailedError(f"the job takes no step after the restart, so it never reaches step {len(expected)}")
-    skipped = _History(uninterrupted).possible_skips(steps[0][0], rank=0)[0]
+    skips = _History(uninterrupted).skips_for(steps[0][0], rank=0)
+    skipped = next((skipped for skipped in skips if skipped + len(steps) == len(expected)), skips[0])
     for number, (step, reference) in enumerate(zip(steps, expected[skipped:], strict=False), skipped + 1):
         for rank in range(len(step)):
             if difference := _resized_difference(step, rank, reference, is_first=number == skipped + 1):
                 raise ClaimFailedError(f"step {number}, rank {rank} differs from the uninterrupted run in {difference}")
     _check_end(0, skipped + len(steps), len(expected))
-    return skipped
 
 
 def _resized_difference(step: GlobalStep, rank: int, expected: GlobalStep, *, is_first: bool) -> str | None:

@@ -7,6 +7,7 @@ Samples are known by their indices, so duplicate rows and augmentation do not ma
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import pairwise, zip_longest
 from typing import Final, NamedTuple
@@ -81,14 +82,19 @@ def check_sample_accounting(logs: Logs) -> None:
         raise NotApplicableError("the sampler draws with replacement, or only some of the samples")
     has_overflowed = any(step.has_overflowed for log in logs for step in log.steps)
     for epochs in datasets:
-        try:
+        with _excusing(is_own_choice=epochs[0].shares[0].loader.is_custom):
             _check_epochs(epochs, has_overflowed=has_overflowed)
-        except ClaimFailedError as violation:
-            if epochs[0].shares[0].loader.is_custom:
-                raise InconclusiveError(
-                    f"{violation}. But the sampler is the script's own, and may intend that"
-                ) from None
-            raise
+
+
+@contextmanager
+def _excusing(*, is_own_choice: bool) -> Iterator[None]:
+    """Turn a Fail into Inconclusive if we do not know what the sampler promises."""
+    try:
+        yield
+    except ClaimFailedError as violation:
+        if is_own_choice:
+            raise InconclusiveError(f"{violation}. But the sampler is the script's own, and may intend that") from None
+        raise
 
 
 def _check_epochs(epochs: Sequence[_JobEpoch], *, has_overflowed: bool) -> None:
@@ -118,10 +124,9 @@ def _check_repeats(epoch: _JobEpoch) -> None:
         if first.rank != use.rank and first.content != use.content:
             is_other_data = True
             continue
-        raise ClaimFailedError(
-            f"step {use.step}, rank {use.rank}: sample {use.sample} counts again in epoch {epoch.number}. "
-            f"It has counted in step {first.step} on rank {first.rank}. The epoch has {counted(repeats, 'repeat')}"
-        )
+        again = f"step {use.step}, rank {use.rank}: sample {use.sample} counts again in epoch {epoch.number}"
+        before = f"It has counted in step {first.step} on rank {first.rank}"
+        raise ClaimFailedError(f"{again}. {before}. The epoch has {counted(repeats, 'repeat')}")
     assert is_other_data
     raise InconclusiveError(
         f"in epoch {epoch.number}, the ranks load the same indices, but get different data. Either each has a dataset "
@@ -155,17 +160,24 @@ def _check_missing(epoch: _JobEpoch, *, is_last: bool, has_overflowed: bool) -> 
 
 def check_epochs_shuffled(logs: Logs) -> None:
     """Check that no epoch of a loader that shuffles has the order of the previous one."""
-    shuffled = [epochs for epochs in _epochs_by_dataset(logs) if epochs[0].shares[0].loader.shuffles]
+    shuffled = [epochs for epochs in _epochs_by_dataset(logs) if _may_shuffle(epochs[0].shares[0])]
     if not shuffled:
         raise NotApplicableError("the sampler does not shuffle")
     for epochs in shuffled:
-        orders_changed = [
-            _has_new_order(earlier, later)
-            for earlier, later in pairwise(epochs)
-            if earlier.uses[-1].step < later.uses[0].step
-        ]
+        with _excusing(is_own_choice=not epochs[0].shares[0].loader.shuffles):
+            orders_changed = [
+                _has_new_order(earlier, later)
+                for earlier, later in pairwise(epochs)
+                if earlier.uses[-1].step < later.uses[0].step
+            ]
         if not any(orders_changed):
             raise InconclusiveError(f"train for two epochs of at least {_MIN_SHUFFLED} samples, to compare their order")
+
+
+def _may_shuffle(share: _RankEpoch) -> bool:
+    """A sampler of the script's own need not say that it shuffles, so we also look at its order."""
+    order = [use.sample for use in share.uses]
+    return share.loader.shuffles or (share.loader.is_custom and order != sorted(order))
 
 
 def _has_new_order(earlier: _JobEpoch, later: _JobEpoch) -> bool:
@@ -181,7 +193,7 @@ def _has_new_order(earlier: _JobEpoch, later: _JobEpoch) -> bool:
         return False
     raise ClaimFailedError(
         f"step {later.uses[0].step}, all ranks: epoch {later.number} has the samples of epoch {earlier.number} in the "
-        "same order, although the sampler shuffles. A `DistributedSampler` needs `set_epoch`"
+        "same shuffled order. A `DistributedSampler` needs `set_epoch`"
     )
 
 

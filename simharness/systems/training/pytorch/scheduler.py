@@ -1,8 +1,15 @@
 """The cluster's scheduler, as the test function of a `Cluster` plays it. `cluster_protocol.py` has its messages.
 
 A *launch* is one run of `torchrun` on one machine. When a launch fails, the scheduler stops the others,
-and then launches all machines again. For an elastic job it launches only the failed machine, if
-`torchrun` is meant to take it back.
+and then launches all machines again, as Slurm would.
+
+An elastic job is meant to take a failed machine back, so there the scheduler launches only that machine.
+But `torchrun` does not promise this in three cases, and a failure in them would be a false alarm.
+The scheduler then launches all machines, as for any job:
+
+1. The machine hosts the rendezvous, whose state is lost with it. That is the first machine.
+2. The machine fails during a rendezvous, so the others wait for it in a round that it has left.
+3. The other ranks end before the machine is back. Their `torchrun` then closes the rendezvous.
 """
 
 import time
@@ -15,7 +22,7 @@ import msgspec
 
 import simharness as sim
 from simharness.systems.training.pytorch import cluster_protocol as protocol
-from simharness.systems.training.pytorch.records import LoaderPass, Logs, RankLog, Step
+from simharness.systems.training.pytorch.records import Listing, Logs, Observation, RankLog
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError
 
 _MAX_ROUNDS: Final = 10
@@ -40,13 +47,27 @@ class _Progress(NamedTuple):
 
     starts: int
     records: int
+    """The probe reports only once the script loads a batch or steps, so a record shows that the rendezvous is over."""
     ends: int
 
     @classmethod
     def of(cls, world: sim.World) -> Self:
-        return cls(
-            *(len(world.events(kind)) for kind in (protocol.RANK_STARTED, protocol.RECORD, protocol.RANK_FINISHED))
-        )
+        kinds = (protocol.RANK_STARTED, protocol.RECORD, protocol.RANK_FINISHED)
+        return cls(*(len(world.events(kind)) for kind in kinds))
+
+    def since(self, earlier: "_Progress") -> "_Progress":
+        return _Progress(*(now - then for now, then in zip(self, earlier, strict=True)))
+
+
+class _Decision(Enum):
+    """What the scheduler does after a poll."""
+
+    WAIT = auto()
+    LAUNCH = auto()
+    """Give an order to each machine that is not busy."""
+    STOP = auto()
+    """Withdraw all orders. The machines then count as failed, and a later poll launches them."""
+    DONE = auto()
 
 
 def run_to_end(world: sim.World, machines: Sequence[str], *, is_elastic: bool) -> None:
@@ -58,28 +79,36 @@ def run_to_end(world: sim.World, machines: Sequence[str], *, is_elastic: bool) -
         finished = {event["token"] for event in world.events(protocol.LAUNCHER_FINISHED)}
         latest = {event["peer"]: event["token"] for event in world.events(protocol.LAUNCHER_WAITS)}
         states = {name: _state_of(launched.get(name), latest.get(name), finished) for name in machines}
-        seen = set(states.values())
-        if seen <= {_State.FINISHING, _State.FINISHED}:
-            return
-
-        # torchrun does not promise to take a machine back if that hosts the rendezvous, or is lost
-        # during a rendezvous, or if the ranks of another machine end in the meantime.
         now = _Progress.of(world)
-        is_training = now.records > at_launch.records and now.ends == at_launch.ends
-        can_rejoin = (
-            is_elastic and is_training and seen == {_State.BUSY, _State.FAILED} and states[machines[0]] is _State.BUSY
-        )
-        is_too_late_to_rejoin = now.ends > at_launch.ends and now.starts == at_launch.starts
-        if can_rejoin or seen <= {_State.FAILED, _State.FINISHED}:
+        decision = _decide(list(states.values()), now.since(at_launch), is_elastic=is_elastic)
+        if decision is _Decision.DONE:
+            return
+        if decision is _Decision.STOP:
+            _write_orders(dict.fromkeys(machines, _STOP))
+        elif decision is _Decision.LAUNCH:
             rounds += 1
             if rounds > _MAX_ROUNDS:
                 raise ClaimFailedError(f"the job does not finish, although it was launched {_MAX_ROUNDS} times")
             at_launch = now
             launched |= {name: latest[name] for name, state in states.items() if state is not _State.BUSY}
             _write_orders(launched)
-        elif _State.FAILED in seen or is_too_late_to_rejoin:
-            _write_orders(dict.fromkeys(machines, _STOP))
         time.sleep(protocol.POLL_SECONDS)
+
+
+def _decide(states: Sequence[_State], since_launch: _Progress, *, is_elastic: bool) -> _Decision:
+    """Take the state of each machine, and the progress since the latest order. The cases are those of the module's docstring."""
+    seen = set(states)
+    if seen <= {_State.FINISHING, _State.FINISHED}:
+        return _Decision.DONE
+    if seen <= {_State.FAILED, _State.FINISHED}:  # no launch is running, as at the start
+        return _Decision.LAUNCH
+    if is_elastic and seen == {_State.BUSY, _State.FAILED}:
+        has_rendezvous = states[0] is _State.BUSY  # case 1
+        is_training = since_launch.records > 0 and since_launch.ends == 0  # cases 2 and 3
+        if has_rendezvous and is_training:
+            return _Decision.LAUNCH
+    is_too_late_to_rejoin = since_launch.ends > 0 and since_launch.starts == 0  # case 3, after a launch of one machine
+    return _Decision.STOP if _State.FAILED in seen or is_too_late_to_rejoin else _Decision.WAIT
 
 
 def _state_of(launched: str | None, latest: str | None, finished: set[str]) -> _State:
@@ -101,13 +130,14 @@ def attempts_on(world: sim.World, machines: Sequence[str], ranks: int) -> list[L
     """Return the logs of each attempt that these machines have made.
 
     The last attempt has started all ranks, but an earlier one may have crashed before that. So we
-    group the processes from the end, and begin another attempt when a rank occurs again.
+    group the processes from the end, and begin another attempt when a rank occurs again. A partly started
+    attempt may thus get ranks of the one before it. That is harmless, since each rank's steps are placed by their weights.
     """
     starts = [event for event in world.events(protocol.RANK_STARTED) if event["peer"] in machines]
     logs = {event["token"]: RankLog() for event in starts}
-    for event in world.events(protocol.RECORD):
+    for event in [*world.events(protocol.RECORD), *world.events(protocol.LISTING)]:
         if event["peer"] in machines:
-            logs[event["token"]].add(msgspec.json.decode(event["record"], type=LoaderPass | Step))
+            logs[event["token"]].add(msgspec.json.decode(event["record"], type=Observation | Listing))
     attempts: list[dict[int, RankLog]] = [{}]
     for event in reversed(starts):
         if event["rank"] in attempts[-1]:

@@ -27,7 +27,13 @@ from simharness.systems.training.pytorch.references import References, UnusableJ
 from simharness.systems.training.pytorch.resume import require_same_batches
 from simharness.systems.training.pytorch.runner.crashes import Crash
 from simharness.systems.training.pytorch.runner.runs import Runner
-from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError, NotApplicableError
+from simharness.systems.training.pytorch.verdicts import (
+    ClaimFailedError,
+    InconclusiveError,
+    NotApplicableError,
+    check_without,
+    describe_inconclusive,
+)
 
 _SINGLES: Final = 25
 _PAIRS: Final = 4
@@ -97,10 +103,21 @@ class _Test:
             require_same_batches(self._references.deterministic().logs, self._references.resized(ranks))
         self._search_resumes(crash_search.single_resizes(uninterrupted, list(self._job.other_ranks)), with_pairs=False)
 
+    def train_keeps_checkpoints(self) -> None:
+        """After the crashes of the other properties, the job continues from its latest complete checkpoint."""
+        uninterrupted = self._references.with_checkpoints()
+        kills = crash_search.single_kills(uninterrupted)
+        self._require_resumption(self._examples.has_known_starts, kills)
+        judge = partial(self._examples.keeps_checkpoints, kinds=self._examples.checkpoint_kinds())
+        self._search(judge, kills)
+        self._search(judge, crash_search.single_terminations(uninterrupted))
+        if resizes := crash_search.single_resizes(uninterrupted, list(self._job.other_ranks)):
+            self._search(judge, resizes, with_pairs=False)
+
     def _search_resumes(self, singles: Sequence[Crash], *, with_pairs: bool = True) -> None:
         self._references.deterministic()
         self._search(self._examples.resumes, singles, with_pairs=with_pairs)
-        self._require_resumption(singles)
+        self._require_resumption(self._examples.resumes, singles)
 
     def _search(self, judge: Judge, singles: Sequence[Crash], *, with_pairs: bool = True) -> None:
         known = self._saved.load()
@@ -149,14 +166,13 @@ class _Test:
             start_shrinking=partial(stopwatch, shrink_seconds),
         )
 
-    def _require_resumption(self, singles: Sequence[Crash]) -> None:
+    def _require_resumption(self, judge: Judge, singles: Sequence[Crash]) -> None:
         """A job that always starts again from the beginning would equal the uninterrupted run too."""
         uninterrupted = self._references.with_checkpoints()
         last = self._examples.last_kill[0].position
         example = (next(crash for crash in singles if crash.position == last and crash.rank is None),)
-        result = self._examples.resumes(example)
-        self._raise_error(example, result)
-        if result.skips[-1] != 0:
+        self._raise_error(example, judge(example))
+        if 0 not in self._examples.skips(example)[-1]:
             return
         points = [point for points in uninterrupted.points for point in points]
         if any(
@@ -192,8 +208,9 @@ _APPLIES: Final[dict[Callable[[_Test], None], Callable[[Job], object]]] = {
     _Test.train_resumes: lambda job: job.checkpoints,
     _Test.train_resumes_after_sigterm: lambda job: job.checkpoints,
     _Test.train_resumes_with_other_ranks: lambda job: job.other_ranks,
+    _Test.train_keeps_checkpoints: lambda job: job.checkpoints,
 }
-"""The properties, quickest first, each with the condition under which a job has it."""
+"""The properties, in the order in which they run, each with the condition under which a job has it."""
 
 
 class _Suite:
@@ -215,8 +232,7 @@ class _Suite:
         except NotApplicableError as reason:
             raise pytest.skip.Exception(f"does not apply: {reason}") from None
         except InconclusiveError as reason:
-            remedy = f'To do without this claim, pass `without=["{claim.__name__}"]`'
-            raise _failure(f"Inconclusive: {reason}\n{remedy}") from None
+            raise _failure(describe_inconclusive(reason, claim.__name__)) from None
         except ClaimFailedError as violation:
             raise _failure(str(violation)) from None
         except RefusedError as error:
@@ -257,9 +273,7 @@ def properties(job: Job, *, without: Collection[str] = ()) -> type:
     """
     if not isinstance(job, Job):
         raise ArgumentError("pytorch.properties(job)", f"must be a `pytorch.Job`, not {shown(job)}")
-    names = [claim.__name__ for claim in _APPLIES]
-    if not isinstance(without, list | tuple | set) or any(name not in names for name in without):
-        raise ArgumentError("pytorch.properties(without)", f"must be a list of these names: {', '.join(names)}")
+    check_without(without, [claim.__name__ for claim in _APPLIES], "pytorch.properties(without)")
     caller = sys._getframe(1).f_globals  # noqa: SLF001  # as `collections.namedtuple` does
     suite = _Suite(Runner(job, project_of(job, caller.get("__file__", "./module"))))
 

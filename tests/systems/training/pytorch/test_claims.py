@@ -1,12 +1,14 @@
 """The claims, on records that are made without torch."""
 
+from contextlib import nullcontext
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from simharness.systems.training.pytorch.gradients import check_equals_one_worker, check_replicas
 from simharness.systems.training.pytorch.records import RankLog
-from simharness.systems.training.pytorch.resume import check_resumes
+from simharness.systems.training.pytorch.resume import check_resumes, check_resumes_resized, possible_skips
 from simharness.systems.training.pytorch.samples import check_epochs_shuffled, check_sample_accounting
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError, NotApplicableError
 from tests.systems.training.pytorch.records import attempt, log_of, sketch, step
@@ -51,6 +53,20 @@ def test_what_the_claims_about_samples_cannot_judge():
         check_epochs_shuffled([log_of([twelve] * 2, 4, 12, shuffles=False)])
 
 
+def test_the_order_of_a_custom_sampler_is_judged_unless_it_is_sorted():
+    twelve = list(range(12))
+    mixed = [*twelve[5:], *twelve[:5]]
+
+    def check(*epochs):
+        check_epochs_shuffled([log_of(epochs, 4, 12, shuffles=False, is_custom=True)])
+
+    check(mixed, twelve[::-1])
+    with pytest.raises(InconclusiveError, match=r"same shuffled order.*the script's own"):
+        check(mixed, mixed)
+    with pytest.raises(NotApplicableError):
+        check(twelve, twelve)
+
+
 def test_ranks_must_take_the_same_number_of_steps():
     with pytest.raises(ClaimFailedError, match="rank 1 takes 5 steps, but rank 0 takes 6"):
         check_replicas([attempt(SIX)[0], attempt(range(1, 6))[0]])
@@ -80,8 +96,20 @@ def test_any_repeat_of_steps_is_correct_and_its_place_is_found(crashes):
         attempts.append(range(start + 1, min(6, start + steps) + 1))
         start = max(start, min(6, start + steps) - lost)
     attempts.append(range(start + 1, 7))
-    skips = check_resumes([attempt(numbers) for numbers in attempts], attempt(SIX))
-    assert skips == [numbers[0] - 1 if numbers else None for numbers in attempts]
+    logs = [attempt(numbers) for numbers in attempts]
+    check_resumes(logs, attempt(SIX))
+    assert possible_skips(logs, attempt(SIX)) == [[numbers[0] - 1] if numbers else [] for numbers in attempts]
+
+
+@pytest.mark.parametrize(
+    ("saved", "fails"), [("ab", False), ("", False), ("a", False), ("abc", False), ("ac", False), ("aB", True)]
+)
+def test_a_restart_may_save_more_or_fewer_tensors_but_no_other_values(saved, fails):
+    def run(digests):
+        return [RankLog([step(1, saved_tensors={digest: digest.lower() for digest in digests})])]
+
+    with pytest.raises(ClaimFailedError, match="saves, such as `b`") if fails else nullcontext():
+        check_resumes([run(saved)], run("ab"))
 
 
 @pytest.mark.parametrize(
@@ -97,6 +125,14 @@ def test_any_repeat_of_steps_is_correct_and_its_place_is_found(crashes):
 def test_a_job_that_skips_or_adds_steps_fails(resumed, words):
     with pytest.raises(ClaimFailedError, match=words):
         check_resumes([attempt([1, 2, 3]), attempt(resumed)], attempt(SIX))
+
+
+def test_a_resized_job_may_resume_after_a_step_that_has_changed_nothing():
+    def run(numbers, ranks):
+        weights = {1: {"weights_before": "weights 1"}}
+        return [RankLog([step(number, optimizer_state=(), **weights.get(number, {})) for number in numbers])] * ranks
+
+    check_resumes_resized(run([2, 3], ranks=1), run([1, 2, 3], ranks=2))
 
 
 def test_one_rank_may_save_the_last_step_after_the_other_has_died():

@@ -23,8 +23,10 @@ def test_a_correct_job_survives(test) -> None:
         (clusters.no_fsync, "at train.py:"),
         (clusters.scheduler_lost, "differs from the uninterrupted run in the learning rate"),
         (clusters.never_resumes, "does not resume from its checkpoint directory"),
+        (clusters.forgets_torn_checkpoint, "goes back to step 1, so it has lost the checkpoint"),
+        (clusters.keeps_first_checkpoint, "goes back to step 4, so it has lost the checkpoint"),
     ],
-    ids=["no_fsync", "scheduler_lost", "never_resumes"],
+    ids=["no_fsync", "scheduler_lost", "never_resumes", "forgets_torn_checkpoint", "keeps_first_checkpoint"],
 )
 def test_a_bug_is_found(test, words: str) -> None:
     _, failure = search_of(test, examples=100, shrink_seconds=0)

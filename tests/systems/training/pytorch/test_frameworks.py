@@ -36,7 +36,7 @@ def test_the_trainer_cannot_resume_after_a_crash_during_a_save(judge: Judge) -> 
     require("transformers", "accelerate")
     trainer = job("trainer_job.py", checkpoints="output", one_worker="--batch 8 --accumulate 1")
     texts = judge(trainer)
-    assert list(texts) == ["train_restarts", "train_resumes"]
+    assert list(texts) == ["train_restarts", "train_resumes", "train_keeps_checkpoints"]
     assert "the job does not finish" in texts["train_resumes"]
     assert "output/checkpoint-2" in texts["train_resumes"]
 

@@ -97,11 +97,18 @@ def test_augmentation_rules_out_only_the_comparison_with_one_worker(judge: Judge
         ),
         ("drop_last skips_last_batch", "train_sample_accounting", "11 of 27 samples do not count in epoch 1"),
         ("ignores_sigterm", "train_resumes_after_sigterm", "the job ignores SIGTERM"),
-        ("keeps_first_checkpoint", "train_resumes", "has lost the checkpoint that it saved after step 6"),
+        ("keeps_first_checkpoint", "train_keeps_checkpoints", "has lost the checkpoint that it saved after step 6"),
         ("never_resumes", "train_resumes", "starts again at step 1"),
         ("needs_resume", "train_resumes", "give them as `resume`"),
-        ("forgets_torn_checkpoint", "train_resumes", "goes back to step 1, so it has lost the checkpoint"),
+        ("forgets_torn_checkpoint", "train_keeps_checkpoints", "goes back to step 1, so it has lost the checkpoint"),
         ("batch_norm loses_buffers", "train_resumes", "in the buffers of the model"),
+        (
+            "loses_average",
+            "train_resumes",
+            "step 6, rank 0 differs from the uninterrupted run in the tensors that it then",
+        ),
+        ("saves_in_thread", "train_keeps_checkpoints", "Inconclusive: the job writes saved/new.pt in the background"),
+        ("never_resumes", "train_keeps_checkpoints", "starts again at step 1"),
         ("never_steps", "train_progress", "without a step of a `torch.optim.Optimizer`"),
         ("never_saves", "train_resumes", "saves nothing in its checkpoint directory, 'saved'"),
         ("unseeded", "train_resumes", "not deterministic. In a second run, it starts with other weights"),
@@ -110,6 +117,23 @@ def test_augmentation_rules_out_only_the_comparison_with_one_worker(judge: Judge
 )
 def test_a_habit_is_reported(judge: Judge, job: Declare, habits: str, claim: str, words: str) -> None:
     assert words in judge(job(habits), claim, examples=40 if "checkpoint" in habits else 2)[claim]
+
+
+@pytest.mark.parametrize(
+    ("habits", "claim", "words"),
+    [
+        ("trusts_export", "train_resumes", "leaves `final.pt` half written"),
+        ("ignores_last_save", "train_keeps_checkpoints", "saved after step 1\n  SIGTERM"),
+    ],
+)
+def test_a_habit_of_a_single_process_is_reported(
+    judge: Judge, job: Declare, habits: str, claim: str, words: str
+) -> None:
+    assert words in judge(job(habits, ranks=1), claim)[claim]
+
+
+def test_a_log_beside_the_only_checkpoint_is_none(judge: Judge, job: Declare) -> None:
+    assert judge(job("logs_steps saves_once", ranks=1), "train_keeps_checkpoints") == {}
 
 
 def test_a_shutdown_that_hangs_fails_and_shows_where(judge: Judge, job: Declare) -> None:
@@ -138,12 +162,12 @@ def run_pytest(directory: Path, habits: str, *arguments: str) -> str:
 
 def test_an_error_of_the_job_is_reported_once_without_a_traceback(tmp_path: Path) -> None:
     output = run_pytest(tmp_path, "never_steps")
-    assert "1 failed, 6 skipped" in output
+    assert "1 failed, 7 skipped" in output
     assert "suite.py" not in output
 
 
 def test_a_saved_failure_is_tried_first_until_it_is_fixed(tmp_path: Path) -> None:
-    test = "test_job.py::TestJob::test_train_resumes"
+    test = "test_job.py::TestJob::test_train_keeps_checkpoints"
     first = run_pytest(tmp_path, "forgets_torn_checkpoint", test, "--hypothesis-seed=1")
     assert f"replay: pytest {test} --hypothesis-seed=1" in first
     again = run_pytest(tmp_path, "forgets_torn_checkpoint", test, "--hypothesis-seed=2", "--sim-examples=1")

@@ -73,7 +73,3 @@ def _run_torchrun(launch: protocol.Launch, worker_arguments: list[str]) -> None:
         node_rank = launch.machines.index(os.environ["PEER"])
         options += [f"--node-rank={node_rank}", f"--master-addr={first}", f"--master-port={_PORT}"]
     torchrun.main([*options, *worker_arguments])
-
-
-if __name__ == "__main__":
-    main()

@@ -23,7 +23,8 @@ from simharness.systems.training.pytorch.guest.digests import (
     untracked,
     whole,
 )
-from simharness.systems.training.pytorch.records import LoaderPass, Step
+from simharness.systems.training.pytorch.guest.saved_tensors import watch_saves
+from simharness.systems.training.pytorch.records import Observation, Step
 
 _DROPOUTS: Final = ("dropout", "dropout1d", "dropout2d", "dropout3d", "alpha_dropout", "feature_alpha_dropout")
 _NOISE_SCALE: Final = 0.1
@@ -41,7 +42,7 @@ class Probe:
     """
 
     def __init__(
-        self, report: Callable[[LoaderPass | Step], None], before_step: Callable[[], None], *, is_frozen: bool
+        self, report: Callable[[Observation], None], before_step: Callable[[], None], *, is_frozen: bool
     ) -> None:
         self._report = report
         self._before_step = before_step
@@ -77,7 +78,11 @@ class Probe:
             torch.compiler.set_stance("force_eager")
         if self._is_frozen:
             _switch_dropout_off()
+        watch_saves(self._report, self._stepped_parameters)
         self._tracker.install()
+
+    def _stepped_parameters(self) -> list[torch.Tensor]:
+        return [parameter for optimizer in self._optimizers for parameter in _parameters_of(optimizer)]
 
     def _note_random_states(self) -> None:
         if self._random_states is None:

@@ -12,11 +12,13 @@ def cluster(command, machines, checkpoints=".", ranks=2, **settings):
     return pytorch.Cluster(pytorch.Job(command, ranks=ranks, checkpoints=checkpoints, **settings), machines=machines)
 
 
-TWO_MACHINES = cluster("variants.py needs_resume", 2, "saved", resume=resume_arguments)
+TWO_MACHINES = cluster("variants.py needs_resume starts_warm", 2, "saved", resume=resume_arguments)
 ONE_MACHINE = cluster("train.py", 1)
 ONE_RANK = cluster("variants.py", 1, "saved", ranks=1)
 NO_FSYNC = cluster("train.py --bug no_fsync", 1)
 SCHEDULER_LOST = cluster("train.py --bug scheduler_lost", 2)
+FORGETS = cluster("variants.py forgets_torn_checkpoint", 1, "saved", ranks=1)
+KEEPS_FIRST = cluster("variants.py keeps_first_checkpoint", 1, "saved", ranks=1)
 NEVER_RESUMES = cluster("variants.py never_resumes", 1, "saved")
 
 
@@ -43,6 +45,16 @@ def no_fsync(world):
 @sim.test(SCHEDULER_LOST.system)
 def scheduler_lost(world):
     SCHEDULER_LOST.check(world)
+
+
+@sim.test(FORGETS.system)
+def forgets_torn_checkpoint(world):
+    FORGETS.check(world)
+
+
+@sim.test(KEEPS_FIRST.system)
+def keeps_first_checkpoint(world):
+    KEEPS_FIRST.check(world)
 
 
 @sim.test(NEVER_RESUMES.system)

@@ -1,9 +1,12 @@
 """A correct job that saves after each epoch on rank 0. Each word on the command line changes one habit."""
 
+import copy
+import gc
 import os
 import shutil
 import signal
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -31,6 +34,8 @@ if has("appends_to_log"):
         log.write("started\n")
 if has("clears_logs") and rank == 0:
     shutil.rmtree("old_logs", ignore_errors=not os.path.exists("old_logs"))
+if has("starts_warm"):
+    assert gc.get_freeze_count(), "only a fork of a template has frozen objects"
 if has("pads"):
     nn.Embedding(2, 2, padding_idx=0)
 if has("ignores_sigterm"):
@@ -68,7 +73,8 @@ if has("zero_redundancy"):
 
     optimizer = ZeroRedundancyOptimizer(model.parameters(), torch.optim.Adam, lr=0.05)
 scheduler = torch.optim.lr_scheduler.LambdaLR(optimizer, lambda step: step / 6 if has("warms_up") else 1)
-parts = [network, optimizer, scheduler]
+average = copy.deepcopy(network).requires_grad_(False)
+parts = [network, optimizer, scheduler, average]
 sampler = data.DistributedSampler(Rows(), world, rank, drop_last=has("drop_last"))
 loader = data.DataLoader(
     Rows(),
@@ -80,8 +86,11 @@ loader = data.DataLoader(
 )
 
 checkpoint = Path(__file__).resolve().parent / "saved" / "last.pt"
-if has("keeps_first_checkpoint"):
+is_numbered = has("keeps_first_checkpoint") or has("ignores_last_save")
+if is_numbered:
     checkpoint = checkpoint.with_name("epoch0.pt")
+if has("ignores_last_save") and checkpoint.with_name("epoch1.pt").exists():
+    checkpoint = checkpoint.with_name("epoch1.pt")
 first_epoch = 0
 if checkpoint.exists() and not has("never_resumes") and (has("--resume") or not has("needs_resume")):
     try:
@@ -96,6 +105,20 @@ if checkpoint.exists() and not has("never_resumes") and (has("--resume") or not 
         if not has("loses_optimizer"):
             optimizer.load_state_dict(states[1])
         scheduler.load_state_dict(states[2])
+        average.load_state_dict(states[0] if has("loses_average") else states[3], strict=False)
+
+if has("trusts_export") and checkpoint.with_name("final.pt").exists():
+    sys.exit()
+
+
+def save_and_exit(*_):
+    torch.save((0, [part.state_dict() for part in parts]), checkpoint.with_name("new.pt"))
+    checkpoint.with_name("new.pt").replace(checkpoint.with_name("epoch9.pt"))
+    sys.exit()
+
+
+if has("ignores_last_save"):
+    signal.signal(signal.SIGTERM, save_and_exit)
 
 for epoch in range(first_epoch, 0 if has("never_steps") else 2):
     torch.manual_seed(epoch) if not has("unseeded") else None
@@ -114,14 +137,25 @@ for epoch in range(first_epoch, 0 if has("never_steps") else 2):
         if not has("never_zeroes"):
             optimizer.zero_grad()
         scheduler.step()
+        if has("logs_steps"):
+            checkpoint.with_name("loss.txt").write_text(str(loss.item()))
+        for averaged, parameter in zip(average.parameters(), network.parameters()):
+            averaged.lerp_(parameter.detach(), 0.1)
     if has("validates"):
         for inputs, _ in data.DataLoader(Rows(), 5):
             network(inputs)
     if has("zero_redundancy"):
         optimizer.consolidate_state_dict()
-    if rank == 0 and not has("never_saves"):
+    if rank == 0 and not has("never_saves") and not (has("saves_once") and epoch):
         written = checkpoint if has("forgets_torn_checkpoint") else checkpoint.with_name("new.pt")
-        torch.save((epoch + 1, [part.state_dict() for part in parts]), written)
-        written.replace(checkpoint.with_name(f"epoch{epoch}.pt") if has("keeps_first_checkpoint") else checkpoint)
+        saving = threading.Thread(target=torch.save, args=((epoch + 1, [part.state_dict() for part in parts]), written))
+        if has("saves_in_thread"):
+            saving.start()
+            saving.join()
+        else:
+            saving.run()
+        written.replace(checkpoint.with_name(f"epoch{epoch}.pt") if is_numbered else checkpoint)
+if has("trusts_export"):
+    torch.save(network, checkpoint.with_name("final.pt"))
 if is_distributed:
     dist.barrier()

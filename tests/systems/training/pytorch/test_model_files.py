@@ -1,0 +1,32 @@
+"""A model file is complete only with its last byte."""
+
+import io
+import json
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from simharness.systems.training.pytorch.runner.model_files import survey
+
+
+def archive() -> bytes:
+    content = io.BytesIO()
+    with zipfile.ZipFile(content, "w") as file:
+        file.writestr("archive/data/0", bytes(16))
+    return content.getvalue()
+
+
+def safetensors() -> bytes:
+    header = json.dumps(
+        {"__metadata__": {}, "weight": {"dtype": "F32", "shape": [4], "data_offsets": [0, 16]}}
+    ).encode()
+    return len(header).to_bytes(8, "little") + header + bytes(16)
+
+
+@pytest.mark.parametrize("content", [archive(), safetensors()], ids=["torch", "safetensors"])
+def test_no_prefix_is_complete(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / "step").mkdir()
+    for size in range(len(content) + 1):
+        (tmp_path / f"step/{size}").write_bytes(content[:size])
+    assert [name for name, is_complete in survey(tmp_path).items() if is_complete] == [f"step/{len(content)}"]
