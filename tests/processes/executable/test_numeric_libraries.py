@@ -86,8 +86,12 @@ def test_tqdm_depends_only_on_its_own_variables(packages: Path, variable: str, p
     assert run({"a": python("-c", dedent(code), env={"TQDM_NCOLS": "9"})}).printed() == [printed, "True True"]
 
 
-@pytest.mark.parametrize(("variable", "printed"), [("OTHER", "True"), ("TMPDIR", "False")])
-def test_dill_is_shared_unless_the_temporary_directory_changes(packages: Path, variable: str, printed: str) -> None:
+@pytest.mark.parametrize(
+    ("variable", "printed"), [("OTHER", ["True", "False False"]), ("TMPDIR", ["False", "True True"])]
+)
+def test_dill_is_shared_unless_the_temporary_directory_changes(
+    packages: Path, variable: str, printed: list[str]
+) -> None:
     sources = {
         "__init__.py": "from . import _dill, session",
         "_dill.py": "",
@@ -101,9 +105,9 @@ def test_dill_is_shared_unless_the_temporary_directory_changes(packages: Path, v
         print("dill" in sys.modules)
         os.environ["{variable}"] = "/var/tmp"
         import dill
-        print(dill.session.DIRECTORY == os.environ["TMPDIR"], dill.session.gettempdir() == os.environ["TMPDIR"])
+        print("var" in dill.session.DIRECTORY, "var" in dill.session.gettempdir())
     """
-    assert run({"a": python("-c", dedent(code))}).printed() == [printed, "True True"]
+    assert run({"a": python("-c", dedent(code))}).printed() == printed
 
 
 @needs(packages=("torch",))
