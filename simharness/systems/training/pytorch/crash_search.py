@@ -175,6 +175,20 @@ def _complete_saves(attempt: Attempt, crash: Crash | None) -> checkpoints.Saves:
     return checkpoints.saves_of(creations, attempt.logs)
 
 
+def _one_of(crashes: Sequence[Crash]) -> st.SearchStrategy[Crash]:
+    """Draw a crash at a step as often as one at a file change, and the nth change after a step as often as any other.
+
+    A uniform draw would rarely hit the saves of a job that takes hundreds of steps, or logs each.
+    """
+    by_change: dict[int | None, list[Crash]] = {}
+    for crash in crashes:
+        by_change.setdefault(crash.position.change, []).append(crash)
+    strategies = {change: st.sampled_from(group) for change, group in by_change.items()}
+    at_steps = strategies.pop(None, st.nothing())
+    at_changes = st.sampled_from(list(strategies.values())).flatmap(lambda group: group) if strategies else st.nothing()
+    return at_steps | at_changes
+
+
 class CrashSearch:
     """One search. Call `find_failure` once, and then read `tried`.
 
@@ -199,7 +213,7 @@ class CrashSearch:
 
     def find_failure(self, random: Random) -> Example | None:
         """Return the simplest failing example that the search finds, if any."""
-        failure = self._find(st.tuples(st.sampled_from(self._singles)), self._limits.singles, random)
+        failure = self._find(st.tuples(_one_of(self._singles)), self._limits.singles, random)
         restarted = [example[0] for example, result in self.tried.items() if len(result.attempts) > 1]
         if failure is None and restarted and self._limits.pairs:
             firsts = st.sampled_from(sorted(restarted, key=self._singles.index))
@@ -209,7 +223,7 @@ class CrashSearch:
     def _pairs_after(self, first: Crash) -> st.SearchStrategy[Example]:
         restarted = self.tried[first,].attempts[-1]
         seconds = single_terminations(restarted) if first.signal is Signal.TERMINATE else single_kills(restarted)
-        return st.sampled_from([(first, second) for second in seconds]) if seconds else st.nothing()
+        return st.tuples(st.just(first), _one_of(seconds))
 
     def _find(self, strategy: st.SearchStrategy[Example], count: int, random: Random) -> Example | None:
         self._max_tried = len(self.tried) + count

@@ -160,9 +160,9 @@ def _check_missing(epoch: _JobEpoch, *, is_last: bool, has_overflowed: bool) -> 
 
 def check_epochs_shuffled(logs: Logs) -> None:
     """Check that no epoch of a loader that shuffles has the order of the previous one."""
-    shuffled = [epochs for epochs in _epochs_by_dataset(logs) if _may_shuffle(epochs[0].shares[0])]
+    shuffled = [epochs for epochs in _epochs_by_dataset(logs) if _may_shuffle(epochs)]
     if not shuffled:
-        raise NotApplicableError("the sampler does not shuffle")
+        raise NotApplicableError("the sampler does not shuffle, or draws one endless sequence")
     for epochs in shuffled:
         with _excusing(is_own_choice=not epochs[0].shares[0].loader.shuffles):
             orders_changed = [
@@ -174,8 +174,11 @@ def check_epochs_shuffled(logs: Logs) -> None:
             raise InconclusiveError(f"train for two epochs of at least {_MIN_SHUFFLED} samples, to compare their order")
 
 
-def _may_shuffle(share: _RankEpoch) -> bool:
-    """A sampler of the script's own need not say that it shuffles, so we also look at its order."""
+def _may_shuffle(epochs: Sequence[_JobEpoch]) -> bool:
+    share = epochs[0].shares[0]
+    if share.loader.draws_freely and len(epochs) == 1 and share.loader.batch_count is None:
+        return False
+    # A sampler of the script's own need not say that it shuffles, so we also look at its order.
     order = [use.sample for use in share.uses]
     return share.loader.shuffles or (share.loader.is_custom and order != sorted(order))
 

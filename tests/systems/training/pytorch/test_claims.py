@@ -51,6 +51,8 @@ def test_what_the_claims_about_samples_cannot_judge():
         check_epochs_shuffled([log_of([twelve[:4]] * 2, 2, 4)])
     with pytest.raises(NotApplicableError):
         check_epochs_shuffled([log_of([twelve] * 2, 4, 12, shuffles=False)])
+    with pytest.raises(NotApplicableError):
+        check_epochs_shuffled([log_of([twelve], 4, 12, draws_freely=True, batch_count=None)])
 
 
 def test_the_order_of_a_custom_sampler_is_judged_unless_it_is_sorted():

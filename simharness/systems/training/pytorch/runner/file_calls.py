@@ -20,6 +20,8 @@ _WRITTEN_DESCRIPTOR: Final = {
     **dict.fromkeys(("copy_file_range", "splice"), 2),
 }
 """For each call that writes to an open file: the index of the argument with its descriptor."""
+_OPEN_FLAGS: Final = {"open": 1, "openat": 2}
+"""For each call that opens a file: the index of the argument with its flags."""
 _ALL_CALLS: Final[Mapping[int, SystemCall]] = calls_by_number(ARCHITECTURE) if IS_SUPPORTED else {}
 _CALLS: Final = {
     number: call
@@ -34,7 +36,7 @@ class FileCall(NamedTuple):
     cookie: int
     thread: int
     operation: str
-    """The name of the call without its variant, such as `rename` for `renameat2`."""
+    """The name of the call without its variant, such as `rename` for `renameat2`. An `open` of a log is an `append`."""
     paths: list[tuple[str, Change]]
     """The absolute paths that it names, still with symbolic links. Empty for a call on an open file."""
     open_file: str
@@ -66,4 +68,6 @@ def describe(notification: notifications.Notification) -> FileCall:
         return FileCall(notification.cookie, thread, "write", [], os.readlink(f"/proc/{thread}/fd/{descriptor}"))  # noqa: PTH115  # may be no path
     paths = [(caller.path(argument)[1], argument.change) for argument in call.paths]
     operation = call.name if call.name == "creat" else call.name.removesuffix("2").removesuffix("at")
+    if call.name in _OPEN_FLAGS and caller.integer(_OPEN_FLAGS[call.name]) & os.O_APPEND:
+        operation = "append"
     return FileCall(notification.cookie, thread, operation, paths, "")

@@ -139,6 +139,9 @@ for epoch in range(first_epoch, 0 if has("never_steps") else 2):
         scheduler.step()
         if has("logs_steps"):
             checkpoint.with_name("loss.txt").write_text(str(loss.item()))
+            logger = threading.Thread(target=lambda: open(checkpoint.with_name("events"), "a").close())
+            logger.start()
+            logger.join()
         for averaged, parameter in zip(average.parameters(), network.parameters()):
             averaged.lerp_(parameter.detach(), 0.1)
     if has("validates"):
