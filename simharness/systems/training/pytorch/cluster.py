@@ -56,7 +56,7 @@ _KEEPS_CHECKPOINTS: Final = "train_keeps_checkpoints"
 
 
 class _Reference(NamedTuple):
-    """What the service `reference` has shown."""
+    """The results of the service `reference`."""
 
     uninterrupted: Logs
     checkpoint_kinds: set[str] | None

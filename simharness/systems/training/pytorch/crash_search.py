@@ -10,6 +10,7 @@ seen stays a failure.
 """
 
 import sys
+from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
@@ -175,18 +176,17 @@ def _complete_saves(attempt: Attempt, crash: Crash | None) -> checkpoints.Saves:
     return checkpoints.saves_of(creations, attempt.logs)
 
 
-def _one_of(crashes: Sequence[Crash]) -> st.SearchStrategy[Crash]:
-    """Draw a crash at a step as often as one at a file change, and the nth change after a step as often as any other.
+def _one_of(crashes: Sequence[Crash], draws: int) -> st.SearchStrategy[Crash]:
+    """Draw a crash at the nth file change after a step as often as one at any other, or at a step.
 
     A uniform draw would rarely hit the saves of a job that takes hundreds of steps, or logs each.
+    So we repeat the rare crashes, in their order, unless there are enough draws for all crashes.
     """
-    by_change: dict[int | None, list[Crash]] = {}
-    for crash in crashes:
-        by_change.setdefault(crash.position.change, []).append(crash)
-    strategies = {change: st.sampled_from(group) for change, group in by_change.items()}
-    at_steps = strategies.pop(None, st.nothing())
-    at_changes = st.sampled_from(list(strategies.values())).flatmap(lambda group: group) if strategies else st.nothing()
-    return at_steps | at_changes
+    if draws >= len(crashes):
+        return st.sampled_from(crashes) if crashes else st.nothing()
+    counts = Counter(crash.position.change for crash in crashes)
+    most = max(counts.values())
+    return st.sampled_from([crash for crash in crashes for _ in range(most // counts[crash.position.change])])
 
 
 class CrashSearch:
@@ -213,7 +213,8 @@ class CrashSearch:
 
     def find_failure(self, random: Random) -> Example | None:
         """Return the simplest failing example that the search finds, if any."""
-        failure = self._find(st.tuples(_one_of(self._singles)), self._limits.singles, random)
+        count = self._limits.singles
+        failure = self._find(st.tuples(_one_of(self._singles, count)), count, random)
         restarted = [example[0] for example, result in self.tried.items() if len(result.attempts) > 1]
         if failure is None and restarted and self._limits.pairs:
             firsts = st.sampled_from(sorted(restarted, key=self._singles.index))
@@ -223,7 +224,7 @@ class CrashSearch:
     def _pairs_after(self, first: Crash) -> st.SearchStrategy[Example]:
         restarted = self.tried[first,].attempts[-1]
         seconds = single_terminations(restarted) if first.signal is Signal.TERMINATE else single_kills(restarted)
-        return st.tuples(st.just(first), _one_of(seconds))
+        return st.tuples(st.just(first), _one_of(seconds, self._limits.pairs))
 
     def _find(self, strategy: st.SearchStrategy[Example], count: int, random: Random) -> Example | None:
         self._max_tried = len(self.tried) + count

@@ -68,12 +68,11 @@ def check_keeps_checkpoints(attempts: Sequence[Logs], uninterrupted: Logs, kinds
 
 
 def _creations(listings: Sequence[Listing]) -> list[Creation]:
-    return [
-        Creation(later.steps, path, is_in_background=later.moment is Moment.DURING_STEP)
-        for earlier, later in pairwise(listings)
-        for path, digest in later.files.items()
-        if earlier.files.get(path) != digest
-    ]
+    creations = []
+    for earlier, later in pairwise(listings):
+        paths = [path for path, digest in later.files.items() if earlier.files.get(path) != digest]
+        creations += [Creation(later.steps, path, later.moment is Moment.DURING_STEP) for path in paths]
+    return creations
 
 
 def _complete_checkpoints(logs: Logs, kinds: set[str], skipped: int) -> list[_Checkpoint]:

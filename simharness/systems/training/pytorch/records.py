@@ -126,7 +126,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     has_overflowed: bool
     """Whether a backward pass since the previous step had an infinite gradient, for which `GradScaler` skips a step."""
     saved_tensors: dict[str, str] = {}
-    """What the script has saved between this step and the next. `RankLog` collects it from `SavedTensors`."""
+    """The tensors that the script has saved between this step and the next. `RankLog` collects it from `SavedTensors`."""
 
 
 class SavedTensors(msgspec.Struct, frozen=True, tag=True):
@@ -137,7 +137,7 @@ class SavedTensors(msgspec.Struct, frozen=True, tag=True):
 
 
 Observation = LoaderPass | Step | SavedTensors
-"""What the probe reports."""
+"""A record of the probe."""
 
 
 class Moment(Enum):

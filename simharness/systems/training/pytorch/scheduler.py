@@ -31,7 +31,7 @@ _STOP: Final = ""
 
 
 class _State(Enum):
-    """What the scheduler knows of a machine."""
+    """The state of a machine, as far as the scheduler knows."""
 
     BUSY = auto()
     """It runs its launch, or is down, or has not reported yet."""
@@ -60,7 +60,7 @@ class _Progress(NamedTuple):
 
 
 class _Decision(Enum):
-    """What the scheduler does after a poll."""
+    """The scheduler's action after a poll."""
 
     WAIT = auto()
     LAUNCH = auto()
