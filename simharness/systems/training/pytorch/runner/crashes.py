@@ -64,7 +64,10 @@ class Crash(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def kills_at(points_by_rank: Sequence[Sequence[Point]]) -> list[Crash]:
-    """Return each way to kill an attempt that has these points. The simplest come first."""
+    """Return each way to kill an attempt that has these points. The earliest come first, and all ranks before one.
+
+    A bug usually shows in a stretch of consecutive points, so shrinking finds the start of that stretch.
+    """
     positions = [list(_distinct_positions(points)) for points in points_by_rank]
     crashes = [Crash(position=position) for own in positions for position in own]
     if len(positions) > 1:
@@ -73,7 +76,7 @@ def kills_at(points_by_rank: Sequence[Sequence[Point]]) -> list[Crash]:
 
 
 def _complexity(crash: Crash) -> tuple[object, ...]:
-    return crash.position.change is not None, crash.position.order, -1 if crash.rank is None else crash.rank
+    return crash.position.order, -1 if crash.rank is None else crash.rank
 
 
 def _distinct_positions(points: Sequence[Point]) -> Iterator[Position]:
