@@ -158,7 +158,7 @@ def _complete_saves(attempt: Attempt, crash: Crash | None) -> checkpoints.Saves:
     have_all_exited = all(points and points[-1].is_exit for points in attempt.points)  # as after a clean shutdown
     if crash is not None and not have_all_exited:
         # A crash of all ranks before a step comes after the previous save. Any other may interrupt it.
-        is_after_save = crash.position.change is None and crash.rank is None
+        is_after_save = crash.position.change is None and len(attempt.held_at) == len(attempt.logs)
         end = crash.position if is_after_save else Position(crash.position.steps, change=0)
     creations = []
     for log, points in zip(attempt.logs, attempt.points, strict=True):

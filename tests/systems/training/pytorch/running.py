@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from importlib.util import find_spec
 from pathlib import Path
+from tempfile import mkdtemp
 from typing import Any
 
 import pytest
@@ -34,10 +35,11 @@ def judge(request: pytest.FixtureRequest, tmp_path: Path) -> Judge:
         tests = pytorch.properties(job)
         names = names or tuple(name.removeprefix("test_") for name in vars(tests) if name.startswith("test_"))
         texts = {}
-        search = Options(seed=1, shrink_seconds=1, directory=str(tmp_path), **options)
-        with session_options.using(search) as session:
-            session.observer.stopwatch = lambda _: lambda: False  # results must not depend on the machine's speed
-            for name in names:
+        for name in names:
+            # All properties run as the same test, so they would share its saved failure.
+            search = Options(seed=1, shrink_seconds=1, directory=mkdtemp(dir=tmp_path), **options)
+            with session_options.using(search) as session:
+                session.observer.stopwatch = lambda _: lambda: False  # results must not depend on the machine's speed
                 try:
                     getattr(tests(), f"test_{name}")(request)
                 except (pytest.fail.Exception, pytest.skip.Exception) as outcome:
