@@ -84,6 +84,22 @@ def check_sample_accounting(logs: Logs) -> None:
     for epochs in datasets:
         with _excusing(is_own_choice=epochs[0].shares[0].loader.is_custom):
             _check_epochs(epochs, has_overflowed=has_overflowed)
+    for epochs in datasets:
+        _require_complete_shards(epochs[0], logs)
+
+
+def _require_complete_shards(epoch: _JobEpoch, logs: Logs) -> None:
+    """If each rank has its own `Subset`, a sample in none of them may be held out, or lost when the script splits the data."""
+    if len({share.loader.subset for share in epoch.shares}) == 1:
+        return
+    size = epoch.shares[0].loader.dataset_size or 0
+    # Loaders for validation show which samples are held out.
+    subsets = [loader.subset for log in logs for loader in log.passes.values() if loader.dataset_size == size]
+    loaded = epoch.expected.union(*(subset for subset in subsets if subset is not None))
+    if missing := [sample for sample in range(size) if sample not in loaded]:
+        raise InconclusiveError(
+            f"{len(missing)} of {size} samples, such as sample {missing[0]}, are in no rank's shard. We cannot tell if that is intended"
+        )
 
 
 @contextmanager

@@ -5,6 +5,7 @@ from contextlib import nullcontext
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from simharness.systems.training.pytorch.gradients import check_equals_one_worker, check_replicas
 from simharness.systems.training.pytorch.records import RankLog
@@ -53,6 +54,14 @@ def test_what_the_claims_about_samples_cannot_judge():
         check_epochs_shuffled([log_of([twelve] * 2, 4, 12, shuffles=False)])
     with pytest.raises(NotApplicableError):
         check_epochs_shuffled([log_of([twelve], 4, 12, draws_freely=True, batch_count=None)])
+
+
+def test_samples_outside_the_shards_must_be_for_validation():
+    logs = [log_of([shard] * 2, 2, 10, subset=shard) for shard in ((0, 1, 2, 3), (4, 5, 6, 7))]
+    with pytest.raises(InconclusiveError, match="2 of 10 samples, such as sample 8, are in no rank's shard"):
+        check_sample_accounting(logs)
+    logs[0].add(replace(logs[0].passes[0], number=2, subset=(8, 9)))
+    check_sample_accounting(logs)
 
 
 def test_the_order_of_a_custom_sampler_is_judged_unless_it_is_sorted():
