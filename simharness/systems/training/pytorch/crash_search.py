@@ -153,34 +153,36 @@ class Examples:
 
 
 def _complete_saves(attempt: Attempt, crash: Crash | None) -> checkpoints.Saves:
-    """Return the saves that all ranks had finished before the crash."""
-    end = Position(sys.maxsize)
-    have_all_exited = all(points and points[-1].is_exit for points in attempt.points)  # as after a clean shutdown
-    if crash is not None and not have_all_exited:
-        # A crash of all ranks before a step comes after the previous save. Any other may interrupt it.
-        is_after_save = crash.position.change is None and len(attempt.held_at) == len(attempt.logs)
-        end = crash.position if is_after_save else Position(crash.position.steps, change=0)
+    """Return the saves of an attempt that all ranks have certainly finished."""
+    end = _end_of_complete_saves(attempt, crash)
     creations = []
     for log, points in zip(attempt.logs, attempt.points, strict=True):
         for position, change, _ in points:
-            if (
-                change
-                and change.is_checkpoint
-                and change.operation in ("open", "rename")
-                and position.order < end.order
-            ):
-                steps = min(
-                    position.steps, len(log.steps)
-                )  # a signal handler may save and exit in a step that has begun
+            if change is None or position.order >= end.order:
+                continue
+            if change.is_checkpoint and change.operation in ("open", "rename"):
+                # A signal handler may save and exit in a step that has begun, but never ends.
+                steps = min(position.steps, len(log.steps))
                 creations.append(checkpoints.Creation(steps, change.path, change.is_in_background))
     return checkpoints.saves_of(creations, attempt.logs)
 
 
-def _one_of(crashes: Sequence[Crash], draws: int) -> st.SearchStrategy[Crash]:
-    """Draw a crash at the nth file change after a step as often as one at any other, or at a step.
+def _end_of_complete_saves(attempt: Attempt, crash: Crash | None) -> Position:
+    """Return a position such that each save that begins before it has finished on all ranks."""
+    if crash is None or all(points and points[-1].is_exit for points in attempt.points):
+        return Position(sys.maxsize)  # all ranks have run to their exit, so nothing was interrupted
+    is_before_step = crash.position.change is None
+    if is_before_step and len(attempt.held_at) == len(attempt.logs):
+        return crash.position  # all ranks were waiting for their next step, so none was saving
+    # A rank may have been saving after the latest step. The earlier saves had ended before that step's backward pass.
+    return Position(crash.position.steps, change=0)
 
-    A uniform draw would rarely hit the saves of a job that takes hundreds of steps, or logs each.
-    So we repeat the rare crashes, in their order, unless there are enough draws for all crashes.
+
+def _one_of(crashes: Sequence[Crash], draws: int) -> st.SearchStrategy[Crash]:
+    """Return a strategy for these crashes, of which the search will try at most `draws`.
+
+    A uniform draw would rarely hit the saves of a job that takes hundreds of steps, or logs each. So we group
+    the crashes by `Position.change`, and repeat those of small groups until all groups have roughly the same weight.
     """
     if draws >= len(crashes):
         return st.sampled_from(crashes) if crashes else st.nothing()

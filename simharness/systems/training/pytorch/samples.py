@@ -97,9 +97,8 @@ def _require_complete_shards(epoch: _JobEpoch, logs: Logs) -> None:
     subsets = [loader.subset for log in logs for loader in log.passes.values() if loader.dataset_size == size]
     loaded = epoch.expected.union(*(subset for subset in subsets if subset is not None))
     if missing := [sample for sample in range(size) if sample not in loaded]:
-        raise InconclusiveError(
-            f"{len(missing)} of {size} samples, such as sample {missing[0]}, are in no rank's shard. We cannot tell if that is intended"
-        )
+        summary = f"{len(missing)} of {size} samples, such as sample {missing[0]}, are in no rank's shard"
+        raise InconclusiveError(f"{summary}. We cannot tell if that is intended")
 
 
 @contextmanager

@@ -43,17 +43,17 @@ class _State(Enum):
 
 
 class _Progress(NamedTuple):
-    """How many events of each kind the ranks have recorded."""
+    """How many processes of ranks have started, begun to train, and ended without an error."""
 
     starts: int
-    records: int
-    """The probe reports only once the script loads a batch or steps, so a record shows that the rendezvous is over."""
+    training: int
+    """The probe reports only once the script loads a batch or steps, so a first record shows that the rendezvous is over."""
     ends: int
 
     @classmethod
     def of(cls, world: sim.World) -> Self:
-        kinds = (protocol.RANK_STARTED, protocol.RECORD, protocol.RANK_FINISHED)
-        return cls(*(len(world.events(kind)) for kind in kinds))
+        training = {event["token"] for event in world.events(protocol.RECORD)}
+        return cls(len(world.events(protocol.RANK_STARTED)), len(training), len(world.events(protocol.RANK_FINISHED)))
 
     def since(self, earlier: "_Progress") -> "_Progress":
         return _Progress(*(now - then for now, then in zip(self, earlier, strict=True)))
@@ -74,37 +74,40 @@ def run_to_end(world: sim.World, machines: Sequence[str], *, is_elastic: bool) -
     """Launch the job until it has finished on all machines."""
     launched: dict[str, str] = {}  # the token of each machine's latest launch
     rounds = 0
+    is_stopping = False  # no machine may rejoin a job that is being stopped
     at_launch = _Progress.of(world)
     while True:
         finished = {event["token"] for event in world.events(protocol.LAUNCHER_FINISHED)}
         latest = {event["peer"]: event["token"] for event in world.events(protocol.LAUNCHER_WAITS)}
         states = {name: _state_of(launched.get(name), latest.get(name), finished) for name in machines}
         now = _Progress.of(world)
-        decision = _decide(list(states.values()), now.since(at_launch), is_elastic=is_elastic)
+        decision = _decide(list(states.values()), now.since(at_launch), may_rejoin=is_elastic and not is_stopping)
         if decision is _Decision.DONE:
             return
         if decision is _Decision.STOP:
+            is_stopping = True
             _write_orders(dict.fromkeys(machines, _STOP))
         elif decision is _Decision.LAUNCH:
             rounds += 1
             if rounds > _MAX_ROUNDS:
                 raise ClaimFailedError(f"the job does not finish, although it was launched {_MAX_ROUNDS} times")
+            is_stopping = False
             at_launch = now
             launched |= {name: latest[name] for name, state in states.items() if state is not _State.BUSY}
             _write_orders(launched)
         time.sleep(protocol.POLL_SECONDS)
 
 
-def _decide(states: Sequence[_State], since_launch: _Progress, *, is_elastic: bool) -> _Decision:
+def _decide(states: Sequence[_State], since_launch: _Progress, *, may_rejoin: bool) -> _Decision:
     """Take the state of each machine, and the progress since the latest order. The cases are those of the module's docstring."""
     seen = set(states)
     if seen <= {_State.FINISHING, _State.FINISHED}:
         return _Decision.DONE
     if seen <= {_State.FAILED, _State.FINISHED}:  # no launch is running, as at the start
         return _Decision.LAUNCH
-    if is_elastic and seen == {_State.BUSY, _State.FAILED}:
+    if may_rejoin and seen == {_State.BUSY, _State.FAILED}:
         has_rendezvous = states[0] is _State.BUSY  # case 1
-        is_training = since_launch.records > 0 and since_launch.ends == 0  # cases 2 and 3
+        is_training = since_launch.training > 0 and since_launch.ends == 0  # cases 2 and 3
         if has_rendezvous and is_training:
             return _Decision.LAUNCH
     is_too_late_to_rejoin = since_launch.ends > 0 and since_launch.starts == 0  # case 3, after a launch of one machine

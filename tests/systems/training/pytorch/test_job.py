@@ -84,7 +84,7 @@ def test_only_libraries_before_the_first_code_are_preloaded(tmp_path: Path, code
 def test_a_long_write_has_three_crash_points() -> None:
     write = FileChange("write", "last.pt", is_checkpoint=True, is_in_background=False)
     points = [*(Point(Position(1, number), write) for number in range(9)), Point(Position(1))]
-    assert [crash.position.change for crash in kills_at([points])] == [None, 0, 1, 8]
+    assert [crash.position.change for crash in kills_at([points])] == [0, 1, 8, None]
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs `renameat2`")

@@ -10,7 +10,10 @@ _LENGTH_BYTES: Final = 8
 
 
 def survey(directory: Path) -> dict[str, bool]:
-    """Return for each file below `directory` whether it is a complete file of `torch.save` or of safetensors."""
+    """Return for each file below `directory` whether it is a complete zip archive or safetensors file.
+
+    `torch.save` writes zip archives, as numpy does. Its legacy format from before PyTorch 1.6 is not recognised.
+    """
     paths = [Path(parent, name) for parent, _, names in sorted(os.walk(directory)) for name in sorted(names)]
     files = [path for path in paths if path.is_file() and not path.is_symlink()]
     return {str(path.relative_to(directory)): zipfile.is_zipfile(path) or _is_safetensors(path) for path in files}
