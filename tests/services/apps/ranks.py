@@ -15,7 +15,8 @@ SYSTEM = sim.system(node=sim.service(torchrun, replicas=2, ready="joined", execu
 
 @sim.test(SYSTEM)
 def restarts(world):
-    world.restart("node-2")
+    # Wait until node-1 has timed out. Before that, node-2 would join the store of the old round, and hang there.
+    world.restart("node-2", down_seconds=15)
     world.inject(sim.fault.ProcessSignal(peer="node-1"))
     time.sleep(1)
 
