@@ -8,8 +8,8 @@ from typing import Final
 
 from simharness.support.own_package import is_harness_file
 
-_FRAME: Final = re.compile(r'(?P<indent>[ |]+)File "(?P<file>[^"]+)", line \d+')
-"""The first line of a frame in a traceback. The indentation has bars inside an exception group."""
+_FRAME: Final = re.compile(r'(?P<indent>(?:\[\w+\]:)?[ |]+)File "(?P<file>[^"]+)", line \d+')
+"""The first line of a frame in a traceback. The indentation has bars inside an exception group, and `[rank0]:` under PyTorch."""
 _MODULE_OF_CLASS: Final = re.compile(r"(?<![\w./])simharness\.(?:[a-z_][a-z0-9_]*\.)+(?=_?[A-Z])")
 
 

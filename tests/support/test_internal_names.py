@@ -1,6 +1,7 @@
 """Saved files and events name none of our modules, so they survive an edit or a move of our code."""
 
 import re
+import textwrap
 import traceback
 from pathlib import Path
 
@@ -92,12 +93,13 @@ def test_the_events_of_a_failed_test_hold_none_of_our_paths(name: str) -> None:
     assert INTERNAL_NAME.findall(str([event.event for event in trace.events])) == []
 
 
+@pytest.mark.parametrize("prefix", ["", "[rank0]: "], ids=["plain", "torch"])
 @pytest.mark.parametrize("is_in_group", [False, True])
-def test_a_traceback_loses_only_our_frames(is_in_group: bool) -> None:
+def test_a_traceback_loses_only_our_frames(is_in_group: bool, prefix: str) -> None:
     with pytest.raises(InputError) as raised:
         load_reference("json:missing", installed_only=True)
     error = ExceptionGroup("group", [raised.value]) if is_in_group else raised.value
-    text = "".join(traceback.format_exception(error))
+    text = textwrap.indent("".join(traceback.format_exception(error)), prefix)
     log = EventLog()
     log.print("stderr", text.encode())
     printed = "".join(f"{event['text']}\n" for event in log.take())
