@@ -111,3 +111,22 @@ def test_a_change_reaches_only_a_copy_of_the_project(tmp_path: Path) -> None:
             write(forbidden)
     assert workspace.project.joinpath("data/rows").read_text() == "mine changed"
     assert [project.joinpath(name).read_text() for name in ("data/rows", "out/log")] == ["mine", "mine changed"]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs `renameat2`")
+def test_a_script_may_create_a_writable_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("project", "run", "home"):
+        tmp_path.joinpath(name).mkdir()
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    env = {"HF_HOME": str(tmp_path / "big/models")}
+    workspace = Workspace(tmp_path / "run", tmp_path / "project", "out", [str(tmp_path / "logs")], env)
+
+    def admit(operation: str, name: str, change: Change) -> None:
+        workspace.admit(FileCall(0, os.getpid(), operation, [(str(tmp_path / name), change)], ""))
+
+    for name in ("home/.cache", "big", "big/models", "logs"):
+        admit("mkdir", name, Change.NEW_DIRECTORY)
+    with pytest.raises(ForbiddenChangeError):
+        admit("mkdir", "big/other", Change.NEW_DIRECTORY)
+    with pytest.raises(ForbiddenChangeError):
+        admit("rename", "big", Change.ENTRY)

@@ -131,6 +131,8 @@ class Workspace:
             own = self._own_checkpoints
             if own and (target.is_relative_to(own) or (change is Change.ENTRY and own.is_relative_to(target))):
                 return True
+            if change is Change.NEW_DIRECTORY and any(Path(real).is_relative_to(target) for real in self._writable):
+                return False  # a new machine has no `~/.cache` yet
             return bool(access.objection_to_resolved(str(target), change))
 
         target = Path(access.resolve(path, follow=follow))
