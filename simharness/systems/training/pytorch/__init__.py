@@ -15,8 +15,8 @@ Terms:
 - Uninterrupted run: a run without a crash. All other runs are compared with it.
 
 Start reading at `suite.py`. `records.py` has what `guest/probe.py` observes. `gradients.py`, `samples.py`,
-`resume.py` and `checkpoints.py` judge it, and `runner/` starts and kills the processes.
-`crash_search.py` draws the crashes. A `Cluster` starts at `cluster.py` instead.
+`resume.py`, `checkpoints.py` and `model_files.py` judge it, and `runner/` starts and kills the processes.
+`crash_search.py` draws the crashes. A `Cluster` starts at `cluster.py` instead, and then `scheduler.py`.
 Only `guest/` and `__main__.py` import torch.
 
 Example:

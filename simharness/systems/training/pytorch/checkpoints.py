@@ -19,6 +19,11 @@ from simharness.systems.training.pytorch.records import Logs
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError
 
 
+def kind_of(path: str) -> str:
+    """Return a path without its numbers."""
+    return re.sub(r"\d+", "N", path)
+
+
 class Creation(NamedTuple):
     """An attempt has created or replaced a file in the checkpoint directory."""
 
@@ -30,8 +35,8 @@ class Creation(NamedTuple):
 
     @property
     def kind(self) -> str:
-        """The path without its numbers."""
-        return re.sub(r"\d+", "N", self.path)
+        """See `kind_of`."""
+        return kind_of(self.path)
 
 
 Saves = dict[int, set[str]]

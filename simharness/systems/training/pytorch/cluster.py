@@ -18,7 +18,7 @@ import simharness as sim
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
 from simharness.systems.training.pytorch import cluster_protocol as protocol
-from simharness.systems.training.pytorch import gradients, listings, samples, scheduler
+from simharness.systems.training.pytorch import gradients, listings, model_files, samples, scheduler
 from simharness.systems.training.pytorch.job import Job, leading_imports, project_of, words_of
 from simharness.systems.training.pytorch.records import Logs
 from simharness.systems.training.pytorch.references import require_same_run, require_steps
@@ -59,6 +59,7 @@ class _Reference(NamedTuple):
     """The results of the service `reference`."""
 
     uninterrupted: Logs
+    final_files: model_files.Survey
     checkpoint_kinds: set[str] | None
     """None if the claim that needs them is left out."""
 
@@ -110,7 +111,7 @@ class Cluster:
             _refuse_writable_checkpoints(job, project / self._checkpoints, (project, Path(test_file).parent, Path()))
         self.system: sim.ServiceSystem = sim.system(
             directory=job.directory,
-            prepare=self._run_reference,
+            prepare=self._prepare,
             timeout_seconds=_TIMEOUT_SECONDS,
             test={"volumes": self._volumes, "faults": False},
             node=self._service(project, faults=True),
@@ -154,9 +155,10 @@ class Cluster:
         )
         return ["python", *_PROGRAM, msgspec.json.encode(launch).decode(), *_PROGRAM]
 
-    def _run_reference(self, world: sim.World) -> _Reference:
+    def _prepare(self, world: sim.World) -> _Reference:
         """Make and judge the uninterrupted run, and leave an empty checkpoint directory."""
-        uninterrupted, *restarts = self._run(world, _REFERENCE)
+        uninterrupted, *restarts = self._run_on_reference(world)
+        final_files = scheduler.final_files(world)
         if restarts:
             raise ClaimFailedError("the job does not finish, even without a fault")
         require_steps(uninterrupted)
@@ -166,7 +168,7 @@ class Cluster:
                     check(uninterrupted)
 
         # A job that always starts again from the beginning would equal the uninterrupted run too.
-        attempts = self._run(world, _REFERENCE)
+        attempts = self._run_on_reference(world)
         check_resumes(attempts, uninterrupted)
         if 0 in possible_skips(attempts, uninterrupted)[-1]:
             raise ClaimFailedError(
@@ -183,10 +185,18 @@ class Cluster:
                     shutil.rmtree(entry)
                 else:
                     entry.unlink()
-        return _Reference(uninterrupted, kinds)
+        return _Reference(uninterrupted, final_files, kinds)
+
+    def _run_on_reference(self, world: sim.World) -> list[Logs]:
+        """Run the job to its end on the service `reference`, and return all attempts that it has made there so far."""
+        machines = self.system.peers(_REFERENCE)
+        scheduler.run_to_end(world, machines, is_elastic=self._is_elastic)
+        return scheduler.attempts_on(world, machines, self._job.ranks)
 
     def check(self, world: sim.World, *kinds: "type[Mutation]", **options: Any) -> None:
-        """Run the job under faults, and assert that it finishes, takes the steps of the uninterrupted run, and loses no checkpoint.
+        """Run the job under faults, and assert that it finishes, equals the uninterrupted run, and loses no checkpoint.
+
+        After ten failed launches the faults end, and the job gets ten more.
 
         Args:
             world: The argument of the test function.
@@ -194,21 +204,21 @@ class Cluster:
             options: Further arguments of `World.faults`, such as `outage_seconds`, which is 10 by default.
         """
         default_kinds = (sim.fault.Restart, sim.fault.Partition) if self._machines > 1 else (sim.fault.Restart,)
+        machines = self.system.peers(_NODE)
         with world.faults(*(kinds or default_kinds), **{**_FAULT_OPTIONS, **options}):
-            attempts = self._run(world, _NODE)
-        uninterrupted, checkpoint_kinds = world.prepared
+            has_finished = scheduler.try_to_finish(world, machines, is_elastic=self._is_elastic)
+        if not has_finished:  # even a correct job makes no progress if faults strike more often than it saves
+            scheduler.run_to_end(world, machines, is_elastic=self._is_elastic)
+
+        attempts = scheduler.attempts_on(world, machines, self._job.ranks)
+        uninterrupted, expected_files, checkpoint_kinds = world.prepared
         if len(attempts) == 1:
             require_same_run(attempts[0], uninterrupted)
             return
         check_resumes(attempts, uninterrupted)
         if checkpoint_kinds is not None:
             listings.check_keeps_checkpoints(attempts, uninterrupted, checkpoint_kinds, is_local=self._machines == 1)
-
-    def _run(self, world: sim.World, service: str) -> list[Logs]:
-        """Run the job to its end on the machines of a service, and return all attempts that they have made so far."""
-        machines = self.system.peers(service)
-        scheduler.run_to_end(world, machines, is_elastic=self._is_elastic)
-        return scheduler.attempts_on(world, machines, self._job.ranks)
+            model_files.check_complete(scheduler.final_files(world), expected_files)
 
 
 @contextmanager

@@ -22,7 +22,7 @@ from hypothesis import strategies as st
 from hypothesis.errors import NoSuchExample, Unsatisfiable
 from msgspec.structs import replace
 
-from simharness.systems.training.pytorch import checkpoints
+from simharness.systems.training.pytorch import checkpoints, model_files
 from simharness.systems.training.pytorch.records import Logs
 from simharness.systems.training.pytorch.references import References, quote_output
 from simharness.systems.training.pytorch.resume import check_resumes, check_resumes_resized, possible_skips
@@ -98,7 +98,7 @@ class Examples:
         return self._judged(example, self._check_resumes)
 
     def keeps_checkpoints(self, example: Example, kinds: set[str]) -> Result:
-        """Judge whether the job finishes, and each attempt continues from the latest complete checkpoint."""
+        """Judge whether each attempt continues from the latest complete checkpoint, and the job finishes with its model files."""
         return self._judged(example, partial(self._check_keeps_checkpoints, kinds))
 
     def has_known_starts(self, example: Example) -> Result:
@@ -137,10 +137,6 @@ class Examples:
             check_resumes_resized(attempts[-1].logs, self._uninterrupted)
         else:
             check_resumes([attempt.logs for attempt in attempts], self._uninterrupted)
-        expected = self._references.uninterrupted().final_files
-        for name, is_complete in attempts[-1].final_files.items():
-            if expected.get(name) and not is_complete:
-                raise ClaimFailedError(f"the job finishes, but leaves `{name}` half written")
 
     def _check_keeps_checkpoints(self, kinds: set[str], example: Example, attempts: list[Attempt]) -> None:
         latest = 0
@@ -150,6 +146,10 @@ class Examples:
             checkpoints.check_start(skips, latest)
             saved_after = checkpoints.checkpoint_steps(_complete_saves(attempt, crash), kinds)
             latest = max(latest, min(skips) + max(saved_after, default=0))
+        first, second = self._references.final_files()
+        model_files.check_complete(attempts[-1].final_files, first)
+        if example[0].restart_ranks is None:  # the names of the files may depend on the number of ranks
+            model_files.check_present(attempts[-1].final_files, first, second)
 
 
 def _complete_saves(attempt: Attempt, crash: Crash | None) -> checkpoints.Saves:
@@ -160,7 +160,10 @@ def _complete_saves(attempt: Attempt, crash: Crash | None) -> checkpoints.Saves:
         for position, change, _ in points:
             if change is None or position.order >= end.order:
                 continue
-            if change.is_checkpoint and change.operation in ("open", "rename"):
+            if change.is_checkpoint and change.operation in (
+                "open",
+                "rename",
+            ):  # the calls that create or replace a file
                 # A signal handler may save and exit in a step that has begun, but never ends.
                 steps = min(position.steps, len(log.steps))
                 creations.append(checkpoints.Creation(steps, change.path, change.is_in_background))
@@ -174,7 +177,8 @@ def _end_of_complete_saves(attempt: Attempt, crash: Crash | None) -> Position:
     is_before_step = crash.position.change is None
     if is_before_step and len(attempt.held_at) == len(attempt.logs):
         return crash.position  # all ranks were waiting for their next step, so none was saving
-    # A rank may have been saving after the latest step. The earlier saves had ended before that step's backward pass.
+    # A rank may have been saving after the latest step, so we stop at the first change after it. The earlier saves
+    # had ended by then, because all ranks meet in each step to sum their gradients.
     return Position(crash.position.steps, change=0)
 
 

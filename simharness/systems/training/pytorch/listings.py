@@ -1,4 +1,7 @@
-"""The claim of `checkpoints.py` for a `Cluster`, whose rank 0 reports listings of the checkpoint directory."""
+"""The claim that a `Cluster` continues from its latest checkpoint. See `checkpoints.py` for the terms.
+
+Here we see no file calls. Instead, rank 0 reports listings of the checkpoint directory.
+"""
 
 from collections.abc import Sequence
 from itertools import pairwise

@@ -5,6 +5,7 @@ from typing import Final
 
 from simharness.support.errors import ArgumentError
 from simharness.systems.training.pytorch.job import words_of
+from simharness.systems.training.pytorch.model_files import Survey
 from simharness.systems.training.pytorch.records import Logs
 from simharness.systems.training.pytorch.resume import check_resumes
 from simharness.systems.training.pytorch.runner.attempt import Attempt
@@ -83,6 +84,10 @@ class References:
             require_same_run(_finished(self._second).logs, first.logs)
             self._is_deterministic = True
         return first
+
+    def final_files(self) -> tuple[Survey, Survey]:
+        """Return what two uninterrupted runs leave in the checkpoint directory."""
+        return self.uninterrupted().final_files, _finished(self._second).final_files
 
     def with_checkpoints(self) -> Attempt:
         """Like `uninterrupted`, but refuse a job that saves nothing in its checkpoint directory."""

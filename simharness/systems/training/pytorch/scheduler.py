@@ -12,6 +12,7 @@ The scheduler then launches all machines, as for any job:
 3. The other ranks end before the machine is back. Their `torchrun` then closes the rendezvous.
 """
 
+import json
 import time
 from collections.abc import Sequence
 from enum import Enum, auto
@@ -22,6 +23,7 @@ import msgspec
 
 import simharness as sim
 from simharness.systems.training.pytorch import cluster_protocol as protocol
+from simharness.systems.training.pytorch.model_files import Survey
 from simharness.systems.training.pytorch.records import Listing, Logs, Observation, RankLog
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError
 
@@ -71,9 +73,15 @@ class _Decision(Enum):
 
 
 def run_to_end(world: sim.World, machines: Sequence[str], *, is_elastic: bool) -> None:
-    """Launch the job until it has finished on all machines."""
+    """Launch the job until it has finished on all machines. Call this outside `world.faults`."""
+    if not try_to_finish(world, machines, is_elastic=is_elastic):
+        raise ClaimFailedError(f"the job does not finish, although it was launched {_MAX_ROUNDS} times without a fault")
+
+
+def try_to_finish(world: sim.World, machines: Sequence[str], *, is_elastic: bool) -> bool:
+    """Launch the job a limited number of times, and return whether it has finished. If not, no launch is running."""
     launched: dict[str, str] = {}  # the token of each machine's latest launch
-    rounds = 0
+    rounds = 0  # launches of all machines; the survivors' `--max-restarts` limits how often one can rejoin
     is_stopping = False  # no machine may rejoin a job that is being stopped
     at_launch = _Progress.of(world)
     while True:
@@ -83,14 +91,15 @@ def run_to_end(world: sim.World, machines: Sequence[str], *, is_elastic: bool) -
         now = _Progress.of(world)
         decision = _decide(list(states.values()), now.since(at_launch), may_rejoin=is_elastic and not is_stopping)
         if decision is _Decision.DONE:
-            return
+            return True
         if decision is _Decision.STOP:
             is_stopping = True
             _write_orders(dict.fromkeys(machines, _STOP))
         elif decision is _Decision.LAUNCH:
-            rounds += 1
+            if _State.BUSY not in states.values():
+                rounds += 1
             if rounds > _MAX_ROUNDS:
-                raise ClaimFailedError(f"the job does not finish, although it was launched {_MAX_ROUNDS} times")
+                return False
             is_stopping = False
             at_launch = now
             launched |= {name: latest[name] for name, state in states.items() if state is not _State.BUSY}
@@ -127,6 +136,12 @@ def _write_orders(tokens: dict[str, str]) -> None:
         new = Path(protocol.ORDERS, "new")
         new.write_text(token, encoding="ascii")
         new.replace(Path(protocol.ORDERS, machine))
+
+
+def final_files(world: sim.World) -> Survey:
+    """Return what the job that has just finished leaves. The last launcher to finish has seen the files of all ranks."""
+    files: Survey = json.loads(world.events(protocol.LAUNCHER_FINISHED)[-1]["files"])
+    return files
 
 
 def attempts_on(world: sim.World, machines: Sequence[str], ranks: int) -> list[Logs]:

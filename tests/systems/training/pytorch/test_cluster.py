@@ -25,8 +25,9 @@ def test_a_correct_job_survives(test) -> None:
         (clusters.never_resumes, "does not resume from its checkpoint directory"),
         (clusters.forgets_torn_checkpoint, "goes back to step 1, so it has lost the checkpoint"),
         (clusters.keeps_first_checkpoint, "goes back to step 4, so it has lost the checkpoint"),
+        (clusters.trusts_export, "leaves `final.pt` half written"),
     ],
-    ids=["no_fsync", "scheduler_lost", "never_resumes", "forgets_torn_checkpoint", "keeps_first_checkpoint"],
+    ids=["no_fsync", "scheduler_lost", "never_resumes", "forgets_torn", "keeps_first", "trusts_export"],
 )
 def test_a_bug_is_found(test, words: str) -> None:
     _, failure = search_of(test, examples=100, shrink_seconds=0)

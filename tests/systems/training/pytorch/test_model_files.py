@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from simharness.systems.training.pytorch.runner.model_files import survey
+from simharness.systems.training.pytorch.model_files import check_present, survey
+from simharness.systems.training.pytorch.verdicts import ClaimFailedError
 
 
 def archive() -> bytes:
@@ -30,3 +31,11 @@ def test_no_prefix_is_complete(tmp_path: Path, content: bytes) -> None:
     for size in range(len(content) + 1):
         (tmp_path / f"step/{size}").write_bytes(content[:size])
     assert [name for name, is_complete in survey(tmp_path).items() if is_complete] == [f"step/{len(content)}"]
+
+
+def test_only_a_kind_that_both_uninterrupted_runs_leave_can_be_missing() -> None:
+    first = {"step-6.pt": True, "final.pt": True, "run-ab.pt": True, "log": False}
+    second = {"step-6.pt": True, "final.pt": True, "run-cd.pt": True, "log": False}
+    check_present({"step-5.pt": True, "final.pt": True}, first, second)
+    with pytest.raises(ClaimFailedError, match=r"without `final\.pt`"):
+        check_present({"step-6.pt": True, "left-over.pt": True}, first, second)

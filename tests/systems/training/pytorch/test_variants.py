@@ -122,7 +122,8 @@ def test_a_habit_is_reported(judge: Judge, job: Declare, habits: str, claim: str
 @pytest.mark.parametrize(
     ("habits", "claim", "words"),
     [
-        ("trusts_export", "train_resumes", "leaves `final.pt` half written"),
+        ("trusts_export", "train_keeps_checkpoints", "leaves `final.pt` half written"),
+        ("skips_export", "train_keeps_checkpoints", "finishes without `final.pt`"),
         ("ignores_last_save", "train_keeps_checkpoints", "saved after step 1\n  SIGTERM"),
     ],
 )
@@ -130,6 +131,10 @@ def test_a_habit_of_a_single_process_is_reported(
     judge: Judge, job: Declare, habits: str, claim: str, words: str
 ) -> None:
     assert words in judge(job(habits, ranks=1), claim)[claim]
+
+
+def test_an_export_may_have_a_random_name(judge: Judge, job: Declare) -> None:
+    assert judge(job("exports_under_random_name", ranks=1), "train_keeps_checkpoints") == {}
 
 
 def test_a_log_beside_the_only_checkpoint_is_none(judge: Judge, job: Declare) -> None:

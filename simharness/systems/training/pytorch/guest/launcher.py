@@ -1,5 +1,6 @@
 """The command of a simulated machine: wait for the scheduler's order, and run `torchrun`. See `cluster_protocol.py`."""
 
+import json
 import os
 import pkgutil
 import signal
@@ -14,10 +15,12 @@ import msgspec
 from torch.distributed import run as torchrun
 
 from simharness.systems.training.pytorch import cluster_protocol as protocol
+from simharness.systems.training.pytorch import model_files
 from simharness.systems.training.pytorch.job import restart_arguments
 
 _PORT: Final = 29400
 _MAX_RESTARTS: Final = 10
+"""After this many, an elastic `torchrun` fails, and the scheduler launches all machines again."""
 _GRACE_SECONDS: Final = 3
 
 
@@ -41,7 +44,8 @@ def main() -> None:
         _watch(launcher, is_ordered)
     try:
         _run_torchrun(launch, worker_arguments)
-        protocol.emit(protocol.LAUNCHER_FINISHED, token=token)
+        files = model_files.survey(Path(launch.checkpoints))
+        protocol.emit(protocol.LAUNCHER_FINISHED, token=token, files=json.dumps(files))
     finally:
         os.kill(watcher, signal.SIGKILL)  # a machine restarts only after its last process has ended
 

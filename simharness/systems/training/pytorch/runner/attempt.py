@@ -25,8 +25,9 @@ from simharness.processes.containment.confinement import signal_thread
 from simharness.search.coverage.fault_coverage import counted
 from simharness.support.child_process import real_seconds, socket_pair
 from simharness.support.errors import ArgumentError, OutsideError, UnavailableError
+from simharness.systems.training.pytorch import model_files
 from simharness.systems.training.pytorch.records import Logs, Raised, RankLog, Record, Waiting
-from simharness.systems.training.pytorch.runner import file_calls, model_files
+from simharness.systems.training.pytorch.runner import file_calls
 from simharness.systems.training.pytorch.runner.crashes import Crash, FileChange, Point, Position, Signal
 from simharness.systems.training.pytorch.runner.requests import STACK_SIGNAL, StartRank, stack_file
 from simharness.systems.training.pytorch.runner.templates import Template
@@ -56,8 +57,8 @@ class Attempt:
     """Why the attempt did not finish, unless the crash is the reason."""
     failed_rank: int | None = None
     """The rank that has failed first, whose output may explain `error`."""
-    final_files: dict[str, bool] = field(default_factory=dict)
-    """For each file that the attempt leaves in the checkpoint directory, whether it is a complete model file."""
+    final_files: model_files.Survey = field(default_factory=dict)
+    """What the attempt leaves in the checkpoint directory."""
 
 
 class _Rank:

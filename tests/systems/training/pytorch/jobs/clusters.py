@@ -19,6 +19,7 @@ NO_FSYNC = cluster("train.py --bug no_fsync", 1)
 SCHEDULER_LOST = cluster("train.py --bug scheduler_lost", 2)
 FORGETS = cluster("variants.py forgets_torn_checkpoint", 1, "saved", ranks=1)
 KEEPS_FIRST = cluster("variants.py keeps_first_checkpoint", 1, "saved", ranks=1)
+TRUSTS_EXPORT = cluster("variants.py syncs trusts_export uploads", 1, "saved", ranks=1)
 NEVER_RESUMES = cluster("variants.py never_resumes", 1, "saved")
 
 
@@ -55,6 +56,11 @@ def forgets_torn_checkpoint(world):
 @sim.test(KEEPS_FIRST.system)
 def keeps_first_checkpoint(world):
     KEEPS_FIRST.check(world)
+
+
+@sim.test(TRUSTS_EXPORT.system)
+def trusts_export(world):
+    TRUSTS_EXPORT.check(world)
 
 
 @sim.test(NEVER_RESUMES.system)

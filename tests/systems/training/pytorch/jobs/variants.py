@@ -109,6 +109,8 @@ if checkpoint.exists() and not has("never_resumes") and (has("--resume") or not 
 
 if has("trusts_export") and checkpoint.with_name("final.pt").exists():
     sys.exit()
+if has("skips_export") and first_epoch == 2:
+    sys.exit()
 
 
 def save_and_exit(*_):
@@ -157,8 +159,15 @@ for epoch in range(first_epoch, 0 if has("never_steps") else 2):
             saving.join()
         else:
             saving.run()
+        if has("syncs"):
+            with written.open("rb") as file:
+                os.fsync(file.fileno())
         written.replace(checkpoint.with_name(f"epoch{epoch}.pt") if is_numbered else checkpoint)
-if has("trusts_export"):
+if has("trusts_export") or has("skips_export"):
     torch.save(network, checkpoint.with_name("final.pt"))
+if has("exports_under_random_name"):
+    torch.save(network, checkpoint.with_name(f"{os.urandom(16).hex()}.pt"))
+if has("uploads"):
+    time.sleep(3)
 if is_distributed:
     dist.barrier()
