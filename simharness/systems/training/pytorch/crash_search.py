@@ -160,10 +160,8 @@ def _complete_saves(attempt: Attempt, crash: Crash | None) -> checkpoints.Saves:
         for position, change, _ in points:
             if change is None or position.order >= end.order:
                 continue
-            if change.is_checkpoint and change.operation in (
-                "open",
-                "rename",
-            ):  # the calls that create or replace a file
+            creates_file = change.operation in ("open", "rename")
+            if change.is_checkpoint and creates_file:
                 # A signal handler may save and exit in a step that has begun, but never ends.
                 steps = min(position.steps, len(log.steps))
                 creations.append(checkpoints.Creation(steps, change.path, change.is_in_background))

@@ -46,7 +46,7 @@ _RECORDS: Final[msgspec.json.Decoder[Record]] = msgspec.json.Decoder(Record)
 
 @dataclass
 class Attempt:
-    """What the ranks have done in one attempt. Each list has an entry for each rank."""
+    """The records and the outcome of one attempt. Each list has an entry for each rank."""
 
     logs: Logs
     points: list[list[Point]]
@@ -58,7 +58,7 @@ class Attempt:
     failed_rank: int | None = None
     """The rank that has failed first, whose output may explain `error`."""
     final_files: model_files.Survey = field(default_factory=dict)
-    """What the attempt leaves in the checkpoint directory."""
+    """The files that the attempt leaves in the checkpoint directory."""
 
 
 class _Rank:
@@ -249,7 +249,7 @@ class _Supervisor:
             is_active = self._serve_once() or any(rank.is_running() for rank in self._ranks)
             idle_polls = 0 if is_active else idle_polls + 1
 
-    # What a rank sends
+    # Messages from a rank
 
     def _read_status(self, rank: _Rank) -> None:
         rank.status = int(rank.template.receive())

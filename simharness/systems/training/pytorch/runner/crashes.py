@@ -28,7 +28,7 @@ class Position(msgspec.Struct, frozen=True):
 
 
 class FileChange(NamedTuple):
-    """What a rank is about to do to a file."""
+    """A change that a rank is about to make to a file."""
 
     operation: str
     path: str
