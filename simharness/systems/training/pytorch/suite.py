@@ -104,7 +104,7 @@ class _Test:
         self._search_resumes(crash_search.single_resizes(uninterrupted, list(self._job.other_ranks)), with_pairs=False)
 
     def train_keeps_checkpoints(self) -> None:
-        """After the crashes of the other properties, the job continues from its latest checkpoint, and loses no model file."""
+        """After the crashes of the other properties, the job continues from its latest checkpoint. See `model_files.py` too."""
         uninterrupted = self._references.with_checkpoints()
         kills = crash_search.single_kills(uninterrupted)
         self._require_resumption(self._examples.has_known_starts, kills)

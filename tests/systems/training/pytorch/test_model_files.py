@@ -39,3 +39,10 @@ def test_only_a_kind_that_both_uninterrupted_runs_leave_can_be_missing() -> None
     check_present({"step-5.pt": True, "final.pt": True}, first, second)
     with pytest.raises(ClaimFailedError, match=r"without `final\.pt`"):
         check_present({"step-6.pt": True, "left-over.pt": True}, first, second)
+
+
+@pytest.mark.xfail(strict=True, reason="a false Pass: all shards are of one kind, so one of them stands for all")
+def test_a_missing_shard_is_reported() -> None:
+    shards = {"model-00001-of-00002.safetensors": True, "model-00002-of-00002.safetensors": True}
+    with pytest.raises(ClaimFailedError, match="model-00002"):
+        check_present({"model-00001-of-00002.safetensors": True}, shards, shards)
