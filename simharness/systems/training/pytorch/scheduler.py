@@ -1,15 +1,14 @@
 """The cluster's scheduler, as the test function of a `Cluster` plays it. `cluster_protocol.py` has its messages.
 
-A *launch* is one run of `torchrun` on one machine. When a launch fails, the scheduler stops the others,
-and then launches all machines again, as Slurm would.
+Each machine runs a *launcher*, which waits for an order, runs `torchrun` once, and exits. That run is a *launch*.
+The machine then starts a new launcher, as it does after a power cut.
 
-An elastic job is meant to take a failed machine back, so there the scheduler launches only that machine.
-But `torchrun` does not promise this in three cases, and a failure in them would be a false alarm.
-The scheduler then launches all machines, as for any job:
+The scheduler begins with a *full launch*, of all machines. When one launch fails, it stops the others,
+and then makes another full launch, as Slurm would.
 
-1. The machine hosts the rendezvous, whose state is lost with it. That is the first machine.
-2. The machine fails during a rendezvous, so the others wait for it in a round that it has left.
-3. The other ranks end before the machine is back. Their `torchrun` then closes the rendezvous.
+An elastic job is meant to take a failed machine back, so there the scheduler launches only that machine:
+it *rejoins*. But `torchrun` promises this only in some states, see `_can_rejoin`. In any other state a
+failure to rejoin would be a false alarm, so the scheduler treats the job like any other.
 """
 
 import json
@@ -27,21 +26,24 @@ from simharness.systems.training.pytorch.model_files import Survey
 from simharness.systems.training.pytorch.records import Listing, Logs, Observation, RankLog
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError
 
-_MAX_ROUNDS: Final = 10
+_MAX_FULL_LAUNCHES: Final = 10
+"""Rejoins are not counted. The `--max-restarts` of the surviving machines limits them."""
 _STOP: Final = ""
 """An order that holds no launcher's token, and so stops any."""
 
 
-class _State(Enum):
-    """The state of a machine, as far as the scheduler knows."""
+class _Machine(NamedTuple):
+    """The scheduler's view of a machine."""
 
-    BUSY = auto()
-    """It runs its launch, or is down, or has not reported yet."""
-    FAILED = auto()
-    """A new launcher waits for an order, and the previous launch, if there was one, has not finished."""
-    FINISHING = auto()
-    """The launch has finished, but the next launcher has not reported yet."""
-    FINISHED = auto()
+    name: str
+    has_finished: bool
+    """Whether its latest launch has succeeded."""
+    waiting_launcher: str | None
+    """The token of a launcher that waits for an order. None while a launch runs, or the machine is down."""
+
+    @property
+    def is_idle(self) -> bool:
+        return self.waiting_launcher is not None
 
 
 class _Progress(NamedTuple):
@@ -49,7 +51,7 @@ class _Progress(NamedTuple):
 
     starts: int
     training: int
-    """The probe reports only once the script loads a batch or steps, so a first record shows that the rendezvous is over."""
+    """A process counts from the probe's first record, which comes when the script loads a batch, saves or steps."""
     ends: int
 
     @classmethod
@@ -65,70 +67,81 @@ class _Decision(Enum):
     """The scheduler's action after a poll."""
 
     WAIT = auto()
-    LAUNCH = auto()
-    """Give an order to each machine that is not busy."""
-    STOP = auto()
-    """Withdraw all orders. The machines then count as failed, and a later poll launches them."""
+    LAUNCH_ALL = auto()
+    REJOIN = auto()
+    """Launch the idle machines, while the others keep running."""
+    STOP_ALL = auto()
+    """Withdraw all orders. Once all machines are idle, a later poll decides on `LAUNCH_ALL`."""
     DONE = auto()
 
 
 def run_to_end(world: sim.World, machines: Sequence[str], *, is_elastic: bool) -> None:
     """Launch the job until it has finished on all machines. Call this outside `world.faults`."""
     if not try_to_finish(world, machines, is_elastic=is_elastic):
-        raise ClaimFailedError(f"the job does not finish, although it was launched {_MAX_ROUNDS} times without a fault")
+        raise ClaimFailedError(
+            f"the job does not finish, although it was launched {_MAX_FULL_LAUNCHES} times without a fault"
+        )
 
 
 def try_to_finish(world: sim.World, machines: Sequence[str], *, is_elastic: bool) -> bool:
     """Launch the job a limited number of times, and return whether it has finished. If not, no launch is running."""
     launched: dict[str, str] = {}  # the token of each machine's latest launch
-    rounds = 0  # launches of all machines; the survivors' `--max-restarts` limits how often one can rejoin
-    is_stopping = False  # no machine may rejoin a job that is being stopped
+    full_launches = 0
+    is_stopping = False
     at_launch = _Progress.of(world)
     while True:
-        finished = {event["token"] for event in world.events(protocol.LAUNCHER_FINISHED)}
-        latest = {event["peer"]: event["token"] for event in world.events(protocol.LAUNCHER_WAITS)}
-        states = {name: _state_of(launched.get(name), latest.get(name), finished) for name in machines}
+        polled = _poll(world, machines, launched)
         now = _Progress.of(world)
-        decision = _decide(list(states.values()), now.since(at_launch), may_rejoin=is_elastic and not is_stopping)
+        decision = _decide(polled, now.since(at_launch), is_rejoin_allowed=is_elastic and not is_stopping)
         if decision is _Decision.DONE:
             return True
-        if decision is _Decision.STOP:
+        if decision is _Decision.LAUNCH_ALL:
+            if full_launches == _MAX_FULL_LAUNCHES:
+                return False
+            full_launches += 1
+            is_stopping = False
+        if decision in (_Decision.LAUNCH_ALL, _Decision.REJOIN):
+            at_launch = now
+            launched |= {machine.name: machine.waiting_launcher for machine in polled if machine.waiting_launcher}
+            _write_orders(launched)
+        elif decision is _Decision.STOP_ALL:
             is_stopping = True
             _write_orders(dict.fromkeys(machines, _STOP))
-        elif decision is _Decision.LAUNCH:
-            if _State.BUSY not in states.values():
-                rounds += 1
-            if rounds > _MAX_ROUNDS:
-                return False
-            is_stopping = False
-            at_launch = now
-            launched |= {name: latest[name] for name, state in states.items() if state is not _State.BUSY}
-            _write_orders(launched)
         time.sleep(protocol.POLL_SECONDS)
 
 
-def _decide(states: Sequence[_State], since_launch: _Progress, *, may_rejoin: bool) -> _Decision:
-    """Take the state of each machine, and the progress since the latest order. The cases are those of the module's docstring."""
-    seen = set(states)
-    if seen <= {_State.FINISHING, _State.FINISHED}:
+def _poll(world: sim.World, machines: Sequence[str], launched: dict[str, str]) -> list[_Machine]:
+    """Read the reports of the launchers, given the token of each machine's latest launch."""
+    finished = {event["token"] for event in world.events(protocol.LAUNCHER_FINISHED)}
+    newest = {event["peer"]: event["token"] for event in world.events(protocol.LAUNCHER_WAITS)}
+    used = {*launched.values(), *finished}  # `finished` also has those of an earlier `try_to_finish`
+    waiting = {name: token for name, token in newest.items() if token not in used}
+    return [_Machine(name, launched.get(name) in finished, waiting.get(name)) for name in machines]
+
+
+def _decide(machines: Sequence[_Machine], since_launch: _Progress, *, is_rejoin_allowed: bool) -> _Decision:
+    """Choose the next action. `since_launch` is the progress since the latest full launch or rejoin."""
+    if all(machine.has_finished for machine in machines):
         return _Decision.DONE
-    if seen <= {_State.FAILED, _State.FINISHED}:  # no launch is running, as at the start
-        return _Decision.LAUNCH
-    if may_rejoin and seen == {_State.BUSY, _State.FAILED}:
-        has_rendezvous = states[0] is _State.BUSY  # case 1
-        is_training = since_launch.training > 0 and since_launch.ends == 0  # cases 2 and 3
-        if has_rendezvous and is_training:
-            return _Decision.LAUNCH
-    is_too_late_to_rejoin = since_launch.ends > 0 and since_launch.starts == 0  # case 3, after a launch of one machine
-    return _Decision.STOP if _State.FAILED in seen or is_too_late_to_rejoin else _Decision.WAIT
+    if all(machine.is_idle for machine in machines):
+        return _Decision.LAUNCH_ALL
+    has_failed_launch = any(machine.is_idle and not machine.has_finished for machine in machines)
+    if has_failed_launch:
+        return _Decision.REJOIN if is_rejoin_allowed and _can_rejoin(machines, since_launch) else _Decision.STOP_ALL
+    # A successful rejoin restarts all ranks. If the old ones end instead, the machine has come back too late.
+    has_missed_rejoin = since_launch.ends > 0 and since_launch.starts == 0
+    return _Decision.STOP_ALL if has_missed_rejoin else _Decision.WAIT
 
 
-def _state_of(launched: str | None, latest: str | None, finished: set[str]) -> _State:
-    """Take the tokens of a machine's latest launch and of its latest launcher, and those of all finished launches."""
-    has_new_launcher = latest not in (None, launched) and latest not in finished
-    if launched in finished:
-        return _State.FINISHED if has_new_launcher else _State.FINISHING
-    return _State.FAILED if has_new_launcher else _State.BUSY
+def _can_rejoin(machines: Sequence[_Machine], since_launch: _Progress) -> bool:
+    """Return whether an elastic `torchrun` promises to take the idle machines back."""
+    # The first machine hosts the rendezvous, whose state is lost with its launch.
+    is_rendezvous_lost = machines[0].is_idle
+    # Until a rank trains, the others may still wait for the failed machine in a rendezvous that it has left.
+    is_in_rendezvous = since_launch.training == 0
+    # Once its ranks have ended, a `torchrun` closes the rendezvous.
+    is_rendezvous_closed = since_launch.ends > 0 or any(machine.has_finished for machine in machines)
+    return not (is_rendezvous_lost or is_in_rendezvous or is_rendezvous_closed)
 
 
 def _write_orders(tokens: dict[str, str]) -> None:

@@ -34,7 +34,11 @@ def waits(*tokens: str) -> list[tuple[str, str, str]]:
 
 
 def trains(token: str) -> list[tuple[str, str, str]]:
-    return [(protocol.RECORD, token[0], token)]
+    return [(protocol.RANK_STARTED, token[0], token), (protocol.RECORD, token[0], token)]
+
+
+def ends(token: str) -> list[tuple[str, str, str]]:
+    return [(protocol.RANK_FINISHED, token[0], token)]
 
 
 STOP = {"a": "", "b": ""}
@@ -47,8 +51,17 @@ STOP = {"a": "", "b": ""}
         ([trains("a"), waits("a2")], [STOP]),
         ([waits("b2"), trains("a"), waits("a2")], [STOP, STOP, {"a": "a2", "b": "b2"}]),
         ([trains("a"), waits("b2"), trains("a"), waits("b3")], [{"a": "a1", "b": "b2"}, STOP]),
+        ([trains("a"), ends("a"), waits("b2")], [STOP]),
+        ([trains("a"), waits("b2"), ends("a")], [{"a": "a1", "b": "b2"}, STOP]),
     ],
-    ids=["rejoins", "hosts_the_rendezvous", "trains_while_it_is_stopped", "fails_again_before_the_rendezvous"],
+    ids=[
+        "rejoins",
+        "hosts_the_rendezvous",
+        "trains_while_it_is_stopped",
+        "fails_again_before_the_rendezvous",
+        "is_back_after_the_end",
+        "the_others_end_before_it_has_rejoined",
+    ],
 )
 def test_the_orders_of_an_elastic_job(monkeypatch: pytest.MonkeyPatch, batches, orders) -> None:
     world = play(monkeypatch, *batches)
