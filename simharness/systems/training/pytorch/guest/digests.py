@@ -63,7 +63,9 @@ def digest(value: Any) -> str:
     hasher = hashlib.blake2b(digest_size=6)
     for leaf in leaves_of(value):
         if isinstance(leaf, torch.Tensor):
-            hasher.update(whole(leaf).resolve_conj().flatten().contiguous().view(torch.uint8).numpy().tobytes())
+            # A single element counts as contiguous with any stride, but `view` needs a last stride of 1.
+            column = whole(leaf).resolve_conj().flatten().contiguous().unsqueeze(-1)
+            hasher.update(column.view(torch.uint8).numpy().tobytes())
         elif isinstance(leaf, _PLAIN_TYPES):
             hasher.update(repr(leaf).encode())
         elif hasattr(leaf, "tobytes"):  # arrays and images
