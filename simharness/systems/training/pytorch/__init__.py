@@ -16,7 +16,7 @@ Terms:
 
 Start reading at `suite.py`. `records.py` has what `guest/probe.py` observes. `gradients.py`, `samples.py`,
 `resume.py`, `checkpoints.py` and `model_files.py` judge it, and `runner/` starts and kills the processes.
-`crash_search.py` draws the crashes. A `Cluster` starts at `cluster.py` instead, and then `scheduler.py`.
+`crash_search.py` draws the crashes. A `Cluster` starts at `cluster.py` instead, and then `scheduler.py` and `listings.py`.
 Only `guest/` and `__main__.py` import torch.
 
 Example:

@@ -7,7 +7,7 @@ directory. The script does not tell us which saves are checkpoints, and which ar
 one restart: the save from which it resumes is a checkpoint, and so is each save that creates the same *kinds* of files.
 A kind is a path without its numbers, such as `step-N/model.pt`.
 
-`crash_search.py` applies this claim to plain processes, and `listings.py` to a `Cluster`.
+`runner/saves.py` finds the saves of plain processes, and `listings.py` those of a `Cluster`.
 """
 
 import re

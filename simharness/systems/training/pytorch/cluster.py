@@ -218,7 +218,13 @@ class Cluster:
         check_resumes(attempts, uninterrupted)
         if checkpoint_kinds is not None:
             listings.check_keeps_checkpoints(attempts, uninterrupted, checkpoint_kinds, is_local=self._machines == 1)
-            model_files.check_complete(scheduler.final_files(world), expected_files)
+            found_files = scheduler.final_files(world)
+            model_files.check_complete(found_files, expected_files)
+            with _judging(_KEEPS_CHECKPOINTS):
+                model_files.check_present(
+                    listings.final_model_files(attempts, found_files, uninterrupted),
+                    listings.final_model_files([uninterrupted], expected_files, uninterrupted),
+                )
 
 
 @contextmanager

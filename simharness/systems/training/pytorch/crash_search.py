@@ -9,7 +9,6 @@ Each example runs at most once. Real processes need not repeat exactly, and a fa
 seen stays a failure.
 """
 
-import sys
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -26,6 +25,7 @@ from simharness.systems.training.pytorch import checkpoints, model_files
 from simharness.systems.training.pytorch.records import Logs
 from simharness.systems.training.pytorch.references import References, quote_output
 from simharness.systems.training.pytorch.resume import check_resumes, check_resumes_resized, possible_skips
+from simharness.systems.training.pytorch.runner import saves
 from simharness.systems.training.pytorch.runner.attempt import Attempt
 from simharness.systems.training.pytorch.runner.crashes import Crash, Position, Signal, kills_at
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError
@@ -116,8 +116,8 @@ class Examples:
 
     def checkpoint_kinds(self) -> set[str]:
         """Return the kinds of files from which the job resumes after `last_kill`. That example must have known starts."""
-        saves = _complete_saves(self._references.with_checkpoints(), crash=None)
-        return checkpoints.checkpoint_kinds(saves, resumed_after=min(self.skips(self.last_kill)[-1], default=0))
+        all_saves = saves.complete_saves(self._references.with_checkpoints(), crash=None)
+        return checkpoints.checkpoint_kinds(all_saves, resumed_after=min(self.skips(self.last_kill)[-1], default=0))
 
     @property
     def _uninterrupted(self) -> Logs:
@@ -144,40 +144,27 @@ class Examples:
             if not skips:
                 continue
             checkpoints.check_start(skips, latest)
-            saved_after = checkpoints.checkpoint_steps(_complete_saves(attempt, crash), kinds)
+            saved_after = checkpoints.checkpoint_steps(saves.complete_saves(attempt, crash), kinds)
             latest = max(latest, min(skips) + max(saved_after, default=0))
-        first, second = self._references.final_files()
-        model_files.check_complete(attempts[-1].final_files, first)
-        if example[0].restart_ranks is None:  # the names of the files may depend on the number of ranks
-            model_files.check_present(attempts[-1].final_files, first, second)
+        model_files.check_complete(attempts[-1].final_files, self._references.uninterrupted().final_files)
+        if example[0].restart_ranks is None:  # the number of files may depend on the number of ranks
+            self._check_model_files_present(example, attempts)
 
-
-def _complete_saves(attempt: Attempt, crash: Crash | None) -> checkpoints.Saves:
-    """Return the saves of an attempt that all ranks have certainly finished."""
-    end = _end_of_complete_saves(attempt, crash)
-    creations = []
-    for log, points in zip(attempt.logs, attempt.points, strict=True):
-        for position, change, _ in points:
-            if change is None or position.order >= end.order:
-                continue
-            creates_file = change.operation in ("open", "rename")
-            if change.is_checkpoint and creates_file:
-                # A signal handler may save and exit in a step that has begun, but never ends.
-                steps = min(position.steps, len(log.steps))
-                creations.append(checkpoints.Creation(steps, change.path, change.is_in_background))
-    return checkpoints.saves_of(creations, attempt.logs)
-
-
-def _end_of_complete_saves(attempt: Attempt, crash: Crash | None) -> Position:
-    """Return a position such that each save that begins before it has finished on all ranks."""
-    if crash is None or all(points and points[-1].is_exit for points in attempt.points):
-        return Position(sys.maxsize)  # all ranks have run to their exit, so nothing was interrupted
-    is_before_step = crash.position.change is None
-    if is_before_step and len(attempt.held_at) == len(attempt.logs):
-        return crash.position  # all ranks were waiting for their next step, so none was saving
-    # A rank may have been saving after the latest step, so we stop at the first change after it. The earlier saves
-    # had ended by then, because all ranks meet in each step to sum their gradients.
-    return Position(crash.position.steps, change=0)
+    def _check_model_files_present(self, example: Example, attempts: list[Attempt]) -> None:
+        found = saves.final_model_files(attempts, example, self._uninterrupted)
+        expected = saves.final_model_files([self._references.uninterrupted()], (), self._uninterrupted)
+        try:
+            model_files.check_present(found, expected)
+        except ClaimFailedError as loss:
+            if example[0].signal is Signal.TERMINATE:
+                reason = "It may also have saved on SIGTERM"
+            elif self.resumes(example).error is not None:
+                reason = "It has also trained differently"
+            else:
+                raise
+            raise InconclusiveError(
+                f"{loss}. {reason}, and so may rightly keep other files, such as another best model"
+            ) from None
 
 
 def _one_of(crashes: Sequence[Crash], draws: int) -> st.SearchStrategy[Crash]:

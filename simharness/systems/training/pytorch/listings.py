@@ -1,12 +1,13 @@
-"""The claim that a `Cluster` continues from its latest checkpoint. See `checkpoints.py` for the terms.
+"""The saves of a `Cluster`, for the claims in `checkpoints.py` and `model_files.py`, which explain the terms.
 
-Here we see no file calls. Instead, rank 0 reports listings of the checkpoint directory.
+Here we see no file calls. Instead, rank 0 reports listings of the checkpoint directory, and each rank one at its exit.
 """
 
 from collections.abc import Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
+from simharness.systems.training.pytorch import model_files
 from simharness.systems.training.pytorch.checkpoints import (
     Creation,
     check_start,
@@ -15,11 +16,11 @@ from simharness.systems.training.pytorch.checkpoints import (
     saves_of,
 )
 from simharness.systems.training.pytorch.records import Listing, Logs, Moment
-from simharness.systems.training.pytorch.resume import possible_skips
+from simharness.systems.training.pytorch.resume import possible_skips, step_spans
 from simharness.systems.training.pytorch.verdicts import InconclusiveError
 
 _Version = tuple[str, str]
-"""The path of a file, and the digest of its content."""
+"""The path of a file, and its digest in a `Listing`."""
 
 
 class _Checkpoint(NamedTuple):
@@ -61,13 +62,44 @@ def check_keeps_checkpoints(attempts: Sequence[Logs], uninterrupted: Logs, kinds
     versions: list[_Version] = []  # oldest first
     for logs, skips in zip(attempts, possible_skips(attempts, uninterrupted), strict=True):
         listings = logs[0].listings
-        if not (skips and listings):
+        if not (logs[0].steps and listings):  # the other ranks may belong to an earlier attempt, see `attempts_on`
             continue
         if is_local:
             checkpoints = [saved for saved in checkpoints if not _is_undone(saved, listings[0].files, versions)]
         check_start(skips, max((saved.step for saved in checkpoints), default=0))
         checkpoints += _complete_checkpoints(logs, kinds, skipped=min(skips))
         versions += [version for listing in listings for version in listing.files.items()]
+
+
+def final_model_files(attempts: Sequence[Logs], survey: model_files.Survey, uninterrupted: Logs) -> model_files.Dated:
+    """Return the model files that a finished run leaves, given its last `survey`.
+
+    Each is dated by the first listing of its content, because a power cut may bring an older content back.
+    """
+    # The dates of the uninterrupted run take precedence: a save on SIGTERM may write the same content earlier.
+    first_listed = _first_listed(attempts, uninterrupted) | _first_listed([uninterrupted], uninterrupted)
+    at_exits = [listing for log in attempts[-1] for listing in log.listings if listing.moment is Moment.EXIT]
+    final_step = len(uninterrupted[0].steps)  # the date of whatever was saved after the last listing of rank 0
+    dated = {}
+    for path in model_files.complete_paths(survey):
+        # A rank may still save after another has exited, so we take the latest date among the versions at all exits.
+        versions = [(path, listing.files[path]) for listing in at_exits if path in listing.files]
+        dated[path] = max((first_listed.get(version, final_step) for version in versions), default=final_step)
+    return dated
+
+
+def _first_listed(attempts: Sequence[Logs], uninterrupted: Logs) -> dict[_Version, int]:
+    """Return the step after which rank 0 has first listed each version."""
+    first_listed: dict[_Version, int] = {}
+    previous_end = 0
+    for logs, span in zip(attempts, step_spans(attempts, uninterrupted), strict=True):
+        for listing in logs[0].listings:
+            # Whatever is new at the start was saved after the last step of the previous attempt.
+            step = previous_end if listing.moment is Moment.START else span.start + listing.steps
+            for version in listing.files.items():
+                first_listed.setdefault(version, step)
+        previous_end = span.end
+    return first_listed
 
 
 def _creations(listings: Sequence[Listing]) -> list[Creation]:

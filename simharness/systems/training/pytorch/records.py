@@ -151,13 +151,13 @@ class Moment(Enum):
 
 
 class Listing(msgspec.Struct, frozen=True, tag=True):
-    """The checkpoint directory of a `Cluster`, as rank 0 sees it."""
+    """The checkpoint directory of a `Cluster`, as a rank sees it."""
 
     moment: Moment
     steps: int
     """The number of steps that the rank has finished in this attempt."""
     files: dict[str, str]
-    """The digest of each file, by its path. A file keeps its digest when it is only appended to, as a log is."""
+    """The digest of each file, by its path. A log keeps its digest when it is only appended to."""
 
 
 class Waiting(msgspec.Struct, frozen=True, tag=True):
@@ -182,6 +182,8 @@ class RankLog:
     steps: list[Step] = field(default_factory=list)
     passes: dict[int, LoaderPass] = field(default_factory=dict)
     listings: list[Listing] = field(default_factory=list)
+    saved_before_steps: list[dict[str, str]] = field(default_factory=list)
+    """For each save before the first step, its tensors, as in `Step.saved_tensors`."""
 
     def add(self, record: Observation | Listing) -> None:
         """Keep a record."""
@@ -194,6 +196,8 @@ class RankLog:
         elif self.steps:
             step = self.steps[-1]
             self.steps[-1] = msgspec.structs.replace(step, saved_tensors=step.saved_tensors | record.names)
+        else:
+            self.saved_before_steps.append(record.names)
 
 
 Logs = list[RankLog]

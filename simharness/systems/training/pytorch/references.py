@@ -5,7 +5,6 @@ from typing import Final
 
 from simharness.support.errors import ArgumentError
 from simharness.systems.training.pytorch.job import words_of
-from simharness.systems.training.pytorch.model_files import Survey
 from simharness.systems.training.pytorch.records import Logs
 from simharness.systems.training.pytorch.resume import check_resumes
 from simharness.systems.training.pytorch.runner.attempt import Attempt
@@ -65,10 +64,6 @@ class References:
     def _first(self) -> Attempt:
         return self.runner.run_once(self.runner.job.ranks, ())
 
-    @cached_property
-    def _second(self) -> Attempt:
-        return self.runner.run_once(self.runner.job.ranks, (), number=1)
-
     def uninterrupted(self) -> Attempt:
         """Return the uninterrupted run.
 
@@ -81,13 +76,10 @@ class References:
         """Like `uninterrupted`, but refuse a job whose second run differs."""
         first = self.uninterrupted()
         if not self._is_deterministic:
-            require_same_run(_finished(self._second).logs, first.logs)
+            second = self.runner.run_once(self.runner.job.ranks, (), number=1)
+            require_same_run(_finished(second).logs, first.logs)
             self._is_deterministic = True
         return first
-
-    def final_files(self) -> tuple[Survey, Survey]:
-        """Return what two uninterrupted runs leave in the checkpoint directory."""
-        return self.uninterrupted().final_files, _finished(self._second).final_files
 
     def with_checkpoints(self) -> Attempt:
         """Like `uninterrupted`, but refuse a job that saves nothing in its checkpoint directory."""

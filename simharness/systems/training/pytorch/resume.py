@@ -14,7 +14,7 @@ Buffers and saved tensors are compared on rank 0, for as long as the steps are e
 
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from simharness.systems.training.pytorch.gradients import (
     GlobalStep,
@@ -24,7 +24,7 @@ from simharness.systems.training.pytorch.gradients import (
     shown_rates,
     why_not_comparable,
 )
-from simharness.systems.training.pytorch.records import Logs, Step
+from simharness.systems.training.pytorch.records import Logs, RankLog, Step
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError
 
 _MAX_EXACT_RANKS: Final = 2
@@ -46,6 +46,26 @@ def check_resumes(attempts: Sequence[Logs], uninterrupted: Logs) -> None:
         must_finish = [max(must_finish, key=lambda rank: last_steps.get(rank, 0))]
     for rank in must_finish:
         _check_end(rank, last_steps.get(rank, 0), len(uninterrupted[rank].steps))
+    if not attempts[-1][0].steps:
+        _check_export([logs[0] for logs in attempts], uninterrupted[0])
+
+
+def _check_export(attempts: Sequence[RankLog], uninterrupted: RankLog) -> None:
+    """Check the tensors that rank 0 saves in a last attempt without a step. No step shows which weights it has loaded."""
+    steps = [step for log in attempts for step in log.steps]
+    expected = uninterrupted.steps[-1]
+    if not steps or steps[-1].weights_after != expected.weights_after:
+        return  # the rounding has changed, or rank 0 has died before the last step
+    saves = attempts[-1].saved_before_steps
+    at_start = uninterrupted.saved_before_steps
+    if saves[: len(at_start)] == at_start:  # a script may save its initial weights at each start, which is no export
+        saves = saves[len(at_start) :]
+    saved = {digest: name for tensors in saves for digest, name in tensors.items()}
+    if (name := _changed_tensor(saved, expected.saved_tensors)) is not None:
+        raise ClaimFailedError(
+            f"rank 0 restarts after step {len(uninterrupted.steps)}, the last, and saves other tensors "
+            f"than the uninterrupted run, such as `{name}`. Does it export without loading its checkpoint?"
+        )
 
 
 def possible_skips(attempts: Sequence[Logs], uninterrupted: Logs) -> list[list[int]]:
@@ -69,6 +89,31 @@ def possible_skips(attempts: Sequence[Logs], uninterrupted: Logs) -> list[list[i
         history.add_weights(steps, skips[0])
         skips_by_attempt.append(skips)
     return skips_by_attempt
+
+
+class StepSpan(NamedTuple):
+    """The number of steps that the job had taken at the start of an attempt, and at its end."""
+
+    start: int
+    end: int
+
+
+def step_spans(attempts: Sequence[Logs], uninterrupted: Logs) -> list[StepSpan]:
+    """Return the span of each attempt of a run.
+
+    An attempt without a step is taken to stay where the previous one has ended; `check_resumes` compares what it saves.
+    If several starts fit, the weights are the same at each. We take the latest, so that no file looks outdated by mistake.
+
+    Raises:
+        ClaimFailedError: If an attempt begins with unknown weights.
+    """
+    spans = []
+    end = 0
+    for logs, skips in zip(attempts, possible_skips(attempts, uninterrupted), strict=True):
+        start = max(skips, default=end)
+        end = start + max(len(log.steps) for log in logs)
+        spans.append(StepSpan(start, end))
+    return spans
 
 
 def _check_end(rank: int, last_step: int, expected: int) -> None:
@@ -186,17 +231,19 @@ def _effects(step: Step, expected: Step, rank: int, *, is_same_gradient: bool) -
     # The other ranks may lose their own statistics, because DDP gives them those of rank 0.
     if rank == 0 and step.buffers != expected.buffers:
         return ["the buffers of the model, such as the statistics of BatchNorm"]
-    if rank == 0 and step.gradient == expected.gradient:
-        return _saved_differences(step.saved_tensors, expected.saved_tensors)
+    changed = _changed_tensor(step.saved_tensors, expected.saved_tensors)
+    if rank == 0 and step.gradient == expected.gradient and changed is not None:
+        return [f"the tensors that it then saves, such as `{changed}`. Is a moving average not restored?"]
     return []
 
 
-def _saved_differences(saved: dict[str, str], expected: dict[str, str]) -> list[str]:
-    """An attempt may save more than expected, as on SIGTERM, or less, if it crashes. It may not save another value under a name."""
+def _changed_tensor(saved: dict[str, str], expected: dict[str, str]) -> str | None:
+    """Return the name of a tensor that is saved with another value than expected, if any.
+
+    An attempt may save more tensors than expected, as on SIGTERM, or fewer, if it crashes.
+    """
     missing = {name for digest, name in expected.items() if digest not in saved}
-    if changed := [name for digest, name in saved.items() if digest not in expected and name in missing]:
-        return [f"the tensors that it then saves, such as `{changed[0]}`. Is a moving average not restored?"]
-    return []
+    return next((name for digest, name in saved.items() if digest not in expected and name in missing), None)
 
 
 def _shown_samples(steps: GlobalStep) -> str:

@@ -124,6 +124,17 @@ def test_a_restart_may_save_more_or_fewer_tensors_but_no_other_values(saved, fai
 
 
 @pytest.mark.parametrize(
+    ("exported", "fails"),
+    [("", False), ("initial", False), ("initial trained", False), ("initial initial", True), ("other", True)],
+)
+def test_a_restart_without_a_step_must_export_the_trained_weights(exported, fails):
+    finished = [RankLog([step(1, saved_tensors={"trained": "weight"})], saved_before_steps=[{"initial": "weight"}])]
+    restart = [RankLog(saved_before_steps=[{digest: "weight"} for digest in exported.split()])]
+    with pytest.raises(ClaimFailedError, match="such as `weight`") if fails else nullcontext():
+        check_resumes([finished, restart], finished)
+
+
+@pytest.mark.parametrize(
     ("resumed", "words"),
     [
         ([3, 4, 5], "ends after step 5"),

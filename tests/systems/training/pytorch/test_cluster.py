@@ -26,8 +26,9 @@ def test_a_correct_job_survives(test) -> None:
         (clusters.forgets_torn_checkpoint, "goes back to step 1, so it has lost the checkpoint"),
         (clusters.keeps_first_checkpoint, "goes back to step 4, so it has lost the checkpoint"),
         (clusters.trusts_export, "leaves `final.pt` half written"),
+        (clusters.outdated_export, "with `export/model.pt` from step 3"),
     ],
-    ids=["no_fsync", "scheduler_lost", "never_resumes", "forgets_torn", "keeps_first", "trusts_export"],
+    ids=["no_fsync", "scheduler_lost", "never_resumes", "forgets_torn", "keeps_first", "trusts_export", "outdated"],
 )
 def test_a_bug_is_found(test, words: str) -> None:
     _, failure = search_of(test, examples=100, shrink_seconds=0)

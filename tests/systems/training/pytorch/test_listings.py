@@ -4,10 +4,12 @@ from contextlib import nullcontext
 
 import pytest
 
-from simharness.systems.training.pytorch.listings import check_keeps_checkpoints, learn_kinds
+from simharness.systems.training.pytorch.guest.lister import Lister
+from simharness.systems.training.pytorch.listings import check_keeps_checkpoints, final_model_files, learn_kinds
 from simharness.systems.training.pytorch.records import Listing, Logs, Moment, RankLog
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError
 from tests.systems.training.pytorch.records import attempt, step
+from tests.systems.training.pytorch.test_model_files import safetensors
 
 KINDS = {"last.pt"}
 
@@ -71,3 +73,50 @@ def test_only_a_power_cut_may_undo_a_save(attempts, lost_on_volume, lost_on_disk
     lost = lost_on_disk if is_local else lost_on_volume
     with pytest.raises(ClaimFailedError, match=f"saved after step {lost}") if lost else nullcontext():
         check_keeps_checkpoints(attempts, UNINTERRUPTED, KINDS, is_local=is_local)
+
+
+def test_a_rank_of_an_earlier_attempt_has_not_gone_back():
+    (first,) = saving(1, 5)
+    only_started = RankLog(listings=[Listing(Moment.START, 0, {"last.pt": "step 4"})])
+    attempts = [[first, RankLog()], [only_started, first], saving(5, 6, "step 4") * 2]
+    check_keeps_checkpoints(attempts, UNINTERRUPTED * 2, KINDS, is_local=False)
+
+
+@pytest.mark.parametrize(
+    ("content", "versions"), [(b"loss 0.5\nloss 0.4\n", 1), (safetensors(), 2)], ids=["log", "model"]
+)
+def test_only_a_log_keeps_its_digest_when_it_grows(tmp_path, content, versions):
+    listings = []
+    lister = Lister(tmp_path, listings.append)
+    for size in (9, len(content)):
+        (tmp_path / "file").write_bytes(content[:size])
+        lister.report(Moment.BEFORE_STEP)
+    assert len({listing.files["file"] for listing in listings}) == versions
+
+
+def exiting(files: dict[str, str]) -> RankLog:
+    """Return a rank that exits without a step."""
+    log = RankLog()
+    log.add(Listing(Moment.EXIT, 0, files))
+    return log
+
+
+@pytest.mark.parametrize(
+    ("attempts", "saved_after"),
+    [
+        ([saving(1, 3), saving(3, 6, "step 2")], 6),
+        ([saving(1, 6), [exiting({"last.pt": "step 4"})]], 4),
+        ([saving(1, 3), saving(3, 6, "other"), [exiting({"last.pt": "other"})]], 3),
+        ([saving(1, 1), saving(2, 2, "step 6"), saving(3, 6, "step 2")], 6),
+        ([saving(1, 6), [exiting({"last.pt": "step 4"}), exiting({"last.pt": "newer"})]], 6),
+    ],
+    ids=[
+        "resumed",
+        "undone_by_a_power_cut",
+        "first_listed_by_the_restart",
+        "same_content_earlier",
+        "saved_after_the_exit_of_rank_0",
+    ],
+)
+def test_a_file_is_dated_by_its_content(attempts, saved_after):
+    assert final_model_files(attempts, {"last.pt": True, "log": False}, UNINTERRUPTED) == {"last.pt": saved_after}

@@ -122,8 +122,9 @@ def test_a_habit_is_reported(judge: Judge, job: Declare, habits: str, claim: str
 @pytest.mark.parametrize(
     ("habits", "claim", "words"),
     [
-        ("trusts_export", "train_keeps_checkpoints", "leaves `final.pt` half written"),
-        ("skips_export", "train_keeps_checkpoints", "finishes without `final.pt`"),
+        ("trusts_export", "train_keeps_checkpoints", "leaves `saved/final.pt` half written"),
+        ("skips_export", "train_keeps_checkpoints", "finishes without `saved/final.pt`"),
+        ("exports_without_loading", "train_resumes", "export without loading its checkpoint?"),
         ("ignores_last_save", "train_keeps_checkpoints", "saved after step 1\n  SIGTERM"),
     ],
 )
@@ -133,8 +134,36 @@ def test_a_habit_of_a_single_process_is_reported(
     assert words in judge(job(habits, ranks=1), claim)[claim]
 
 
-def test_an_export_may_have_a_random_name(judge: Judge, job: Declare) -> None:
-    assert judge(job("exports_under_random_name", ranks=1), "train_keeps_checkpoints") == {}
+@pytest.mark.parametrize(
+    ("habits", "words"),
+    [
+        ("links_best", "finishes without `saved/best.pt`"),
+        ("trusts_first_shard", "finishes without `saved/shard1.pt`"),
+        ("exports_each_epoch", "finishes with `saved/export/model.pt` from step 3"),
+    ],
+)
+def test_a_lost_export_fails(judge: Judge, job: Declare, habits: str, words: str) -> None:
+    text = judge(job(habits, ranks=1), "train_keeps_checkpoints", all_faults=True)["train_keeps_checkpoints"]
+    assert words in text
+    assert "Inconclusive" not in text
+
+
+@pytest.mark.parametrize(
+    ("habits", "words"),
+    [("exports_under_random_name", "replaces it"), ("saves_best loses_optimizer", "has also trained differently")],
+)
+def test_an_export_that_cannot_be_compared(judge: Judge, job: Declare, habits: str, words: str) -> None:
+    text = judge(job(habits, ranks=1), "train_keeps_checkpoints")["train_keeps_checkpoints"]
+    assert "Inconclusive" in text
+    assert words in text
+
+
+def test_a_job_may_save_any_tensor_before_its_first_step(judge: Judge, job: Declare) -> None:
+    assert judge(job("caches_data", ranks=1), "train_progress") == {}
+
+
+def test_each_rank_may_export(judge: Judge, job: Declare) -> None:
+    assert judge(job("exports_on_each_rank"), "train_resumes", "train_keeps_checkpoints") == {}
 
 
 def test_a_log_beside_the_only_checkpoint_is_none(judge: Judge, job: Declare) -> None:

@@ -3,6 +3,9 @@
 Each call of `torch.save` or `Module.state_dict` counts as a save. The latter covers other formats, such as
 safetensors, but only for tensors that belong to a module. Only tensors of floats that have the shape of a
 parameter count. Others, such as timings, may differ harmlessly.
+
+Before the first step we know no parameters, so all dense tensors of floats count. But only `torch.save` is a save
+then, because scripts also call `state_dict` to prepare for loading.
 """
 
 import os
@@ -27,8 +30,10 @@ def watch_saves(report: Callable[[SavedTensors], None], parameters: Callable[[],
     def note(value: object) -> None:
         if (os.getpid(), threading.get_ident()) != trainer:  # another thread's save belongs to no certain step
             return
-        shapes = {parameter.shape for parameter in parameters() if parameter.numel() > 1}
-        names = {digest(_own_part(tensor)): name for name, tensor in _float_tensors(value) if tensor.shape in shapes}
+        known = parameters()
+        shapes = {parameter.shape for parameter in known if parameter.numel() > 1}
+        tensors = [(name, tensor) for name, tensor in _float_tensors(value) if tensor.shape in shapes or not known]
+        names = {digest(_own_part(tensor)): name for name, tensor in tensors}
         if names:
             report(SavedTensors(names))
 
@@ -40,7 +45,8 @@ def watch_saves(report: Callable[[SavedTensors], None], parameters: Callable[[],
     @wraps(state_dict)
     def note_state_dict(module: Any, *args: Any, **kwargs: Any) -> Any:
         state = state_dict(module, *args, **kwargs)
-        if not args and kwargs.get("destination") is None:  # a submodule gets the dictionary of its parent
+        is_submodule = args or kwargs.get("destination") is not None  # it gets the dictionary of its parent
+        if parameters() and not is_submodule:
             note(state)
         return state
 
@@ -67,5 +73,6 @@ def _own_part(value: Any) -> Any:
 
 
 def _has_floats(value: Any) -> bool:
-    is_plain = type(value) in (torch.Tensor, torch.nn.Parameter)
+    # A sparse tensor, such as the graph of a cached dataset, may be far too large to make dense.
+    is_plain = type(value) in (torch.Tensor, torch.nn.Parameter) and value.layout is torch.strided
     return is_plain and value.is_floating_point() and not (value.is_meta or value.is_nested)

@@ -1,17 +1,15 @@
 """A worker of `torchrun` in the simulator: run the script under the probe, and emit its records as events."""
 
-import hashlib
 import os
 import time
-from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
 from simharness.systems.training.pytorch import cluster_protocol as protocol
+from simharness.systems.training.pytorch.guest.lister import Lister
 from simharness.systems.training.pytorch.guest.probe import Probe
 from simharness.systems.training.pytorch.guest.script import run_script
 from simharness.systems.training.pytorch.records import Listing, Moment, Observation, torchrun_variables
@@ -36,7 +34,11 @@ def main() -> None:
     def report(kind: str, record: Observation | Listing) -> None:
         protocol.emit(kind, token=token, record=msgspec.json.encode(record).decode())
 
-    list_files = _Lister(checkpoints, partial(report, protocol.LISTING)).report if rank == 0 else lambda _: None
+    lister = Lister(checkpoints, partial(report, protocol.LISTING))
+
+    def list_files(moment: Moment) -> None:
+        if rank == 0 or moment is Moment.EXIT:
+            lister.report(moment)
 
     def before_step() -> None:
         list_files(Moment.BEFORE_STEP)
@@ -53,51 +55,3 @@ def main() -> None:
             raise
     list_files(Moment.EXIT)
     protocol.emit(protocol.RANK_FINISHED)
-
-
-class _FirstContent(NamedTuple):
-    """The content of a file when it was first listed."""
-
-    size: int
-    digest: str
-
-    def is_start_of(self, content: bytes) -> bool:
-        return self.size > 0 and _digest(content[: self.size]) == self.digest
-
-
-class _Lister:
-    """Makes the listings of one attempt."""
-
-    def __init__(self, directory: Path, report: Callable[[Listing], None]) -> None:
-        self._directory = directory
-        self._report = report
-        self._steps = 0
-        self._known: dict[str, _FirstContent] = {}
-
-    def report(self, moment: Moment) -> None:
-        files = {}
-        for path in _files_below(self._directory):
-            name = str(path.relative_to(self._directory))
-            with suppress(OSError):  # the file has just been removed
-                content = os.fsencode(path.readlink()) if path.is_symlink() else path.read_bytes()
-                known = self._known.get(name)
-                files[name] = known if known and known.is_start_of(content) else _first_content(content)
-        self._known = files
-        self._report(Listing(moment, self._steps, {name: first.digest for name, first in files.items()}))
-        self._steps += moment is Moment.DURING_STEP
-
-
-def _files_below(directory: Path) -> list[Path]:
-    """Return the regular files and the symbolic links, such as `latest`."""
-    # Unlike `rglob`, `walk` tolerates a folder that another rank removes meanwhile.
-    entries = sorted(os.walk(directory))
-    paths = sorted(Path(parent, name) for parent, folders, files in entries for name in (*folders, *files))
-    return [path for path in paths if path.is_symlink() or path.is_file()]
-
-
-def _first_content(content: bytes) -> _FirstContent:
-    return _FirstContent(len(content), _digest(content))
-
-
-def _digest(content: bytes) -> str:
-    return hashlib.blake2b(content, digest_size=6).hexdigest()

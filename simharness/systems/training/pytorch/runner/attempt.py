@@ -58,7 +58,7 @@ class Attempt:
     failed_rank: int | None = None
     """The rank that has failed first, whose output may explain `error`."""
     final_files: model_files.Survey = field(default_factory=dict)
-    """The files that the attempt leaves in the checkpoint directory."""
+    """The files that the attempt leaves in the checkpoint directory, with paths as in `FileChange`."""
 
 
 class _Rank:
@@ -111,7 +111,8 @@ def run_attempt(
         ]
         attempt = _Supervisor(ranks, workspace, crash, timeout_seconds).run()
     attempt.outputs = [workspace.with_short_paths(path.read_text(errors="replace")) for path in outputs]
-    attempt.final_files = model_files.survey(workspace.checkpoints)
+    survey = model_files.survey(workspace.checkpoints)
+    attempt.final_files = {workspace.shown(workspace.checkpoints / path): value for path, value in survey.items()}
     attempt.error = attempt.error and workspace.with_short_paths(attempt.error)
     return attempt
 

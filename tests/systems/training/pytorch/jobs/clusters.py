@@ -12,7 +12,7 @@ def cluster(command, machines, checkpoints=".", ranks=2, **settings):
     return pytorch.Cluster(pytorch.Job(command, ranks=ranks, checkpoints=checkpoints, **settings), machines=machines)
 
 
-TWO_MACHINES = cluster("variants.py needs_resume starts_warm", 2, "saved", resume=resume_arguments)
+TWO_MACHINES = cluster("variants.py needs_resume starts_warm exports_on_each_rank", 2, "saved", resume=resume_arguments)
 ONE_MACHINE = cluster("train.py", 1)
 ONE_RANK = cluster("variants.py", 1, "saved", ranks=1)
 NO_FSYNC = cluster("train.py --bug no_fsync", 1)
@@ -20,6 +20,7 @@ SCHEDULER_LOST = cluster("train.py --bug scheduler_lost", 2)
 FORGETS = cluster("variants.py forgets_torn_checkpoint", 1, "saved", ranks=1)
 KEEPS_FIRST = cluster("variants.py keeps_first_checkpoint", 1, "saved", ranks=1)
 TRUSTS_EXPORT = cluster("variants.py syncs trusts_export uploads", 1, "saved", ranks=1)
+OUTDATED_EXPORT = cluster("variants.py exports_each_epoch evaluates", 1, "saved", ranks=1)
 NEVER_RESUMES = cluster("variants.py never_resumes", 1, "saved")
 
 
@@ -61,6 +62,11 @@ def keeps_first_checkpoint(world):
 @sim.test(TRUSTS_EXPORT.system)
 def trusts_export(world):
     TRUSTS_EXPORT.check(world)
+
+
+@sim.test(OUTDATED_EXPORT.system)
+def outdated_export(world):
+    OUTDATED_EXPORT.check(world, sim.fault.ProcessExit)
 
 
 @sim.test(NEVER_RESUMES.system)

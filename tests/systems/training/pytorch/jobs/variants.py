@@ -2,6 +2,7 @@
 
 import copy
 import gc
+import io
 import os
 import shutil
 import signal
@@ -47,6 +48,9 @@ size = 27 if has("drop_last") else 24
 x, y = torch.randn(size, 4), torch.randn(size, 1)
 if has("duplicate_rows"):
     x[12:], y[12:] = x[:12].clone(), y[:12].clone()
+if has("caches_data"):
+    graph = torch.sparse_coo_tensor([[0], [0]], [1.0], (10**6, 10**6), check_invariants=True)
+    torch.save({"graph": graph, "one_element": x[:1, 0]}, io.BytesIO())
 if has("vocabulary_from_set"):
     x = x[:, [int(word) for word in {"0", "1", "2", "3"}]]
 
@@ -74,6 +78,7 @@ if has("zero_redundancy"):
     optimizer = ZeroRedundancyOptimizer(model.parameters(), torch.optim.Adam, lr=0.05)
 scheduler = torch.optim.lr_scheduler.LambdaLR(optimizer, lambda step: step / 6 if has("warms_up") else 1)
 average = copy.deepcopy(network).requires_grad_(False)
+untrained = copy.deepcopy(network)
 parts = [network, optimizer, scheduler, average]
 sampler = data.DistributedSampler(Rows(), world, rank, drop_last=has("drop_last"))
 loader = data.DataLoader(
@@ -108,6 +113,11 @@ if checkpoint.exists() and not has("never_resumes") and (has("--resume") or not 
         average.load_state_dict(states[0] if has("loses_average") else states[3], strict=False)
 
 if has("trusts_export") and checkpoint.with_name("final.pt").exists():
+    sys.exit()
+if has("exports_without_loading") and first_epoch == 2:
+    torch.save(untrained, checkpoint.with_name("final.pt"))
+    sys.exit()
+if has("trusts_first_shard") and checkpoint.with_name("shard0.pt").exists():
     sys.exit()
 if has("skips_export") and first_epoch == 2:
     sys.exit()
@@ -163,7 +173,24 @@ for epoch in range(first_epoch, 0 if has("never_steps") else 2):
             with written.open("rb") as file:
                 os.fsync(file.fileno())
         written.replace(checkpoint.with_name(f"epoch{epoch}.pt") if is_numbered else checkpoint)
-if has("trusts_export") or has("skips_export"):
+    if has("exports_each_epoch"):
+        time.sleep(3) if has("evaluates") else None
+        checkpoint.with_name("export.tmp").mkdir(exist_ok=True)
+        torch.save(network, checkpoint.with_name("export.tmp") / "model.pt")
+        shutil.rmtree(checkpoint.with_name("export"), ignore_errors=True)
+        checkpoint.with_name("export.tmp").rename(checkpoint.with_name("export"))
+if has("trusts_first_shard"):
+    for shard in range(2):
+        torch.save(network[2 * shard], checkpoint.with_name("new.pt"))
+        checkpoint.with_name("new.pt").replace(checkpoint.with_name(f"shard{shard}.pt"))
+if has("saves_best") and first_epoch != 1:  # as if the last epoch scored worse after a restart
+    torch.save(network, checkpoint.with_name("best.pt"))
+if has("exports_on_each_rank"):
+    time.sleep(rank)
+    torch.save(network, checkpoint.with_name(f"rank{rank}.pt"))
+if has("links_best") and first_epoch < 2:
+    checkpoint.with_name("best.pt").symlink_to(checkpoint.name)
+if has("trusts_export") or has("skips_export") or has("exports_without_loading"):
     torch.save(network, checkpoint.with_name("final.pt"))
 if has("exports_under_random_name"):
     torch.save(network, checkpoint.with_name(f"{os.urandom(16).hex()}.pt"))
