@@ -92,7 +92,7 @@ def files_below(directory: Path) -> list[Path]:
 
 def is_model_file(path: Path) -> bool:
     """Return whether a file is a complete model file. A link such as `best` counts if it leads to one, or to its directory."""
-    files = path.glob("*") if path.is_dir() else [path]
+    files = sorted(path.glob("*")) if path.is_dir() else [path]
     return any(file.is_file() and (_is_archive(file) or _is_safetensors(file)) for file in files)
 
 
