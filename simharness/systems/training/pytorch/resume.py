@@ -51,21 +51,35 @@ def check_resumes(attempts: Sequence[Logs], uninterrupted: Logs) -> None:
 
 
 def _check_export(attempts: Sequence[RankLog], uninterrupted: RankLog) -> None:
-    """Check the tensors that rank 0 saves in a last attempt without a step. No step shows which weights it has loaded."""
+    """Check the saves of a last attempt that takes no step, since nothing else shows which weights it has loaded.
+
+    All logs are those of rank 0. The saves are compared with everything that the uninterrupted run saves after
+    its last step, which includes both its last checkpoint and its export.
+    """
     steps = [step for log in attempts for step in log.steps]
     expected = uninterrupted.steps[-1]
     if not steps or steps[-1].weights_after != expected.weights_after:
-        return  # the rounding has changed, or rank 0 has died before the last step
+        return  # nothing to compare with: the rounding has changed, or rank 0 has died before the last step
+    restart = f"rank 0 restarts after step {len(uninterrupted.steps)}, the last,"
     saves = attempts[-1].saved_before_steps
-    at_start = uninterrupted.saved_before_steps
-    if saves[: len(at_start)] == at_start:  # a script may save its initial weights at each start, which is no export
-        saves = saves[len(at_start) :]
-    saved = {digest: name for tensors in saves for digest, name in tensors.items()}
-    if (name := _changed_tensor(saved, expected.saved_tensors)) is not None:
+    exports = list(saves)
+    for initial in uninterrupted.saved_before_steps:  # a script may save its initial weights at each start
+        if initial in exports:
+            exports.remove(initial)
+    exported = {digest: name for saved in exports for digest, name in saved.items()}
+    if (name := _changed_tensor(exported, expected.saved_tensors)) is not None:
         raise ClaimFailedError(
-            f"rank 0 restarts after step {len(uninterrupted.steps)}, the last, and saves other tensors "
-            f"than the uninterrupted run, such as `{name}`. Does it export without loading its checkpoint?"
+            f"{restart} and saves other tensors than the uninterrupted run, such as `{name}`. "
+            "Does it export without loading its checkpoint?"
         )
+    # Two cases remain unclear. A wrong value beside the right one may be an unrelated tensor of the same name.
+    # And if the initial weights are the last save, they may be the export.
+    for saved in (*exports, *saves[-1:]):
+        if (name := _changed_tensor(saved, expected.saved_tensors)) is not None:
+            raise InconclusiveError(
+                f"{restart} and saves `{name}` with a value that is not the trained one. We cannot tell whether "
+                "that is its export. Give other tensors other keys, and save initial weights only at the first start"
+            )
 
 
 def possible_skips(attempts: Sequence[Logs], uninterrupted: Logs) -> list[list[int]]:
@@ -240,7 +254,8 @@ def _effects(step: Step, expected: Step, rank: int, *, is_same_gradient: bool) -
 def _changed_tensor(saved: dict[str, str], expected: dict[str, str]) -> str | None:
     """Return the name of a tensor that is saved with another value than expected, if any.
 
-    An attempt may save more tensors than expected, as on SIGTERM, or fewer, if it crashes.
+    Both arguments map digests to names. A name counts only if it has an unexpected digest and lacks an expected one,
+    because an attempt may save more tensors than expected, as on SIGTERM, or fewer, if it crashes.
     """
     missing = {name for digest, name in expected.items() if digest not in saved}
     return next((name for digest, name in saved.items() if digest not in expected and name in missing), None)

@@ -124,13 +124,23 @@ def test_a_restart_may_save_more_or_fewer_tensors_but_no_other_values(saved, fai
 
 
 @pytest.mark.parametrize(
-    ("exported", "fails"),
-    [("", False), ("initial", False), ("initial trained", False), ("initial initial", True), ("other", True)],
+    ("exported", "error"),
+    [
+        ("", None),
+        ("trained", None),
+        ("initial trained", None),
+        ("initial", InconclusiveError),
+        ("initial initial", ClaimFailedError),
+        ("trained initial", InconclusiveError),
+        ("other trained", InconclusiveError),
+        ("other", ClaimFailedError),
+    ],
 )
-def test_a_restart_without_a_step_must_export_the_trained_weights(exported, fails):
-    finished = [RankLog([step(1, saved_tensors={"trained": "weight"})], saved_before_steps=[{"initial": "weight"}])]
+def test_a_restart_without_a_step_must_export_the_trained_weights(exported, error):
+    at_start = [{"cached once": "data"}, {"initial": "weight"}]
+    finished = [RankLog([step(1, saved_tensors={"trained": "weight"})], saved_before_steps=at_start)]
     restart = [RankLog(saved_before_steps=[{digest: "weight"} for digest in exported.split()])]
-    with pytest.raises(ClaimFailedError, match="such as `weight`") if fails else nullcontext():
+    with pytest.raises(error, match="restarts after step 1") if error else nullcontext():
         check_resumes([finished, restart], finished)
 
 
