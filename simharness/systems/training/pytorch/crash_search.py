@@ -123,6 +123,10 @@ class Examples:
     def _uninterrupted(self) -> Logs:
         return self._references.deterministic().logs
 
+    @cached_property
+    def _expected_model_files(self) -> model_files.Dated:
+        return saves.final_model_files([self._references.uninterrupted()], (), self._uninterrupted)
+
     def _judged(self, example: Example, check: Callable[[Example, list[Attempt]], object]) -> Result:
         result = self.finishes(example)
         if result.error is None:
@@ -152,9 +156,8 @@ class Examples:
 
     def _check_model_files_present(self, example: Example, attempts: list[Attempt]) -> None:
         found = saves.final_model_files(attempts, example, self._uninterrupted)
-        expected = saves.final_model_files([self._references.uninterrupted()], (), self._uninterrupted)
         try:
-            model_files.check_present(found, expected)
+            model_files.check_present(found, self._expected_model_files)
         except ClaimFailedError as loss:
             if example[0].signal is Signal.TERMINATE:
                 reason = "It may also have saved on SIGTERM"

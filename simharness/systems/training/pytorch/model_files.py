@@ -30,7 +30,7 @@ def check_complete(found: Survey, uninterrupted: Survey) -> None:
     """Check that a run leaves no file half written that the uninterrupted run leaves complete."""
     for path, is_complete in found.items():
         if uninterrupted.get(path) and not is_complete:
-            raise ClaimFailedError(f"the job finishes, but leaves `{path}` half written")
+            raise ClaimFailedError(f"the job finishes, but leaves `{path}` half written, or as a broken link")
 
 
 def check_present(found: Dated, uninterrupted: Dated) -> None:

@@ -1,4 +1,4 @@
-"""What a rank is told to run, and what its probe reports. Both sides import this module, so it needs no torch.
+"""The command of a rank, and the records of its probe. Both sides import this module, so it needs no torch.
 
 A *digest* is a short hash of exact bytes. The digest of several tensors does not depend on their order.
 """
@@ -75,7 +75,7 @@ class LoaderPass(msgspec.Struct, frozen=True, kw_only=True, tag=True):
 
 
 class Batch(msgspec.Struct, frozen=True, kw_only=True):
-    """What a loader has delivered at once."""
+    """One batch of samples from a loader."""
 
     loader_pass: int
     position: int
@@ -120,7 +120,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     input_shapes: tuple[tuple[int, ...], ...]
     """The distinct shapes of those rows."""
     has_batch_norm: bool
-    """Whether the forward pass has normalised with the statistics of its own batch."""
+    """Whether the forward pass has normalised with batch statistics."""
     keeps_gradient: bool
     """Whether the gradient of the optimizer's previous step was not zeroed, and so is part of this one."""
     has_overflowed: bool
@@ -177,13 +177,13 @@ Record = Observation | Waiting | Raised
 
 @dataclass
 class RankLog:
-    """What one rank has reported in one attempt."""
+    """The records of one rank in one attempt."""
 
     steps: list[Step] = field(default_factory=list)
     passes: dict[int, LoaderPass] = field(default_factory=dict)
     listings: list[Listing] = field(default_factory=list)
     saved_before_steps: list[dict[str, str]] = field(default_factory=list)
-    """For each save before the first step, its tensors, as in `Step.saved_tensors`."""
+    """The tensors of each `torch.save` that no step precedes, as in `Step.saved_tensors`."""
 
     def add(self, record: Observation | Listing) -> None:
         """Keep a record."""

@@ -31,7 +31,7 @@ class Lister:
         self._known: dict[str, _FirstContent] = {}
 
     def report(self, moment: Moment) -> None:
-        """Report the files as they are now."""
+        """Report the current digest of each file."""
         files = {}
         for path in files_below(self._directory):
             name = str(path.relative_to(self._directory))
@@ -40,7 +40,7 @@ class Lister:
                 known = self._known.get(name)
                 # A log that has only grown keeps its digest, so that it is no part of a save. A model file
                 # does not, because a torn one may begin like each of its later versions.
-                if known and known.is_start_of(content) and not is_model_file(path):
+                if known and not is_model_file(path) and known.is_start_of(content):
                     files[name] = known
                 else:
                     files[name] = _first_content(content)
