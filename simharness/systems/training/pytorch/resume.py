@@ -73,8 +73,10 @@ def _check_export(attempts: Sequence[RankLog], uninterrupted: RankLog) -> None:
             "Does it export without loading its checkpoint?"
         )
     # Two cases remain unclear. A wrong value beside the right one may be an unrelated tensor of the same name.
-    # And if the initial weights are the last save, they may be the export.
-    for saved in (*exports, *saves[-1:]):
+    # And initial weights may be the export, unless a later save has other values under their names.
+    last_digests = {name: digest for saved in saves for digest, name in saved.items()}
+    last_values = {digest: name for name, digest in last_digests.items()}
+    for saved in (*exports, last_values):
         if (name := _changed_tensor(saved, expected.saved_tensors)) is not None:
             raise InconclusiveError(
                 f"{restart} and saves `{name}` with a value that is not the trained one. We cannot tell whether "
@@ -254,8 +256,8 @@ def _effects(step: Step, expected: Step, rank: int, *, is_same_gradient: bool) -
 def _changed_tensor(saved: dict[str, str], expected: dict[str, str]) -> str | None:
     """Return the name of a tensor that is saved with another value than expected, if any.
 
-    Both arguments map digests to names. A name counts only if it has an unexpected digest and lacks an expected one,
-    because an attempt may save more tensors than expected, as on SIGTERM, or fewer, if it crashes.
+    Both arguments map digests to names. A name counts only if it has an unexpected digest and lacks an expected one.
+    The reason is that an attempt may save more tensors than expected, as on SIGTERM, or fewer, if it crashes.
     """
     missing = {name for digest, name in expected.items() if digest not in saved}
     return next((name for digest, name in saved.items() if digest not in expected and name in missing), None)

@@ -129,7 +129,10 @@ def test_a_restart_may_save_more_or_fewer_tensors_but_no_other_values(saved, fai
         ("", None),
         ("trained", None),
         ("initial trained", None),
+        ("data initial trained data", None),
         ("initial", InconclusiveError),
+        ("initial data", InconclusiveError),
+        ("data initial data", InconclusiveError),
         ("initial initial", ClaimFailedError),
         ("trained initial", InconclusiveError),
         ("other trained", InconclusiveError),
@@ -139,8 +142,10 @@ def test_a_restart_may_save_more_or_fewer_tensors_but_no_other_values(saved, fai
 def test_a_restart_without_a_step_must_export_the_trained_weights(exported, error):
     at_start = [{"cached once": "data"}, {"initial": "weight"}]
     finished = [RankLog([step(1, saved_tensors={"trained": "weight"})], saved_before_steps=at_start)]
-    restart = [RankLog(saved_before_steps=[{digest: "weight"} for digest in exported.split()])]
-    with pytest.raises(error, match="restarts after step 1") if error else nullcontext():
+    saves = [{digest: "data" if digest == "data" else "weight"} for digest in exported.split()]
+    restart = [RankLog(saved_before_steps=saves)]
+    words = "such as `weight`" if error is ClaimFailedError else "saves `weight` with a value"
+    with pytest.raises(error, match=words) if error else nullcontext():
         check_resumes([finished, restart], finished)
 
 
