@@ -26,7 +26,7 @@ class TableChanges(msgspec.Struct, frozen=True, kw_only=True):
     key: list[str] = []
     """The columns of the primary key, if it has one."""
     row_numbers: dict[str, str] = {}
-    """For SQLite, whose row ids cannot be shifted: maps each column that holds a row id to the table that assigns it."""
+    """Maps each column that holds a generated id to the table that generates it, according to the database's catalogue."""
 
 
 State = dict[str, TableChanges]
@@ -43,7 +43,7 @@ class StateReader(Protocol):
         """Return the changes committed since the reader was created."""
 
     def shift_sequences(self) -> None:
-        """Make later ids differ from those of a run without this call."""
+        """Make later ids differ from those of a run without this call, by a different amount for each table."""
 
 
 def read_changes(readers: Mapping[str, StateReader]) -> State:

@@ -20,6 +20,25 @@ def error_of(action):
     return ""
 
 
+def check_ids(system, app, serial_type):
+    app(
+        """create table pages (id serial primary key); create table authors (id serial primary key);
+        create table codes (id int primary key); create table posts (page INT primary key, foreign key (page) references pages (id));
+        create table notes (post INT, author INT, code int, loose INT, foreign key (post) references posts (page),
+            foreign key (author) references authors (id), foreign key (code) references codes (id))""".replace(
+            "INT", serial_type
+        )
+    )
+    reader = server_readers(system)["db.shop"]
+    reader.shift_sequences()
+    app(
+        "insert into pages values (default); insert into authors values (default); insert into notes (loose) values (1)"
+    )
+    changes = reader.changes()
+    assert changes["notes"].row_numbers == {"post": "pages", "author": "authors"}, changes
+    assert len({1, changes["pages"].added[0]["id"], changes["authors"].added[0]["id"]}) == 3, changes
+
+
 def check_common_cases(system, connect, lock):
     app, other = connect(), connect()
     app(f"""create table items (id serial primary key, price numeric(30, 2), t json, r text);
@@ -39,13 +58,16 @@ def check_common_cases(system, connect, lock):
         truncate refilled; insert into refilled values (1)""")
     odd, fourth = ODD[1:-1].replace('""', '"'), {"id": 4, "price": 4, "t": None, "r": "d"}
     changes = reader.changes()
+    unused_id = changes["unused"].added[0]["id"]
+    assert unused_id > 7
     assert changes == {
         "items": TableChanges(
             removed=[{"id": 1, "price": 1.5, "t": None, "r": "a"}, fourth],
             added=[{"id": 1, "price": "12345678901234567890.01", "t": {"a": [1]}, "r": "é😀"}, fourth | {"t": "null"}],
             key=["id"],
+            row_numbers={"id": "items"},
         ),
-        "unused": TableChanges(added=[{"id": 8}], key=["id"]),
+        "unused": TableChanges(added=[{"id": unused_id}], key=["id"], row_numbers={"id": "unused"}),
         odd: TableChanges(removed=[{odd: 1}] * 2, added=[{odd: 2}]),
         "emptied": TableChanges(removed=[{"n": 1}]),
         "dropped": TableChanges(removed=[{"n": 1}]),
@@ -77,6 +99,7 @@ def postgres(world):
     moved = TableChanges(removed=[{"n": 1, "b": "\\x00ff"}], added=[{"n": 2, "b": "\\x00ff"}], key=["n"])
     changes = {label: reader.changes() for label, reader in readers.items()}
     assert changes == {"db.postgres": {}, "db.shop": {"s.parts": moved}}, changes
+    check_ids(POSTGRES, app, "int")
     check_common_cases(POSTGRES, connect, "begin; lock items")
 
 
@@ -96,15 +119,15 @@ def mariadb(world):
     app(
         f"insert into parts values (nextval(s), 0x00ff, 5, 'é', 'λ', '{uuid}', '2020-01-02'); insert into plain values ()"
     )
-    row = {"n": 8, "b": "\\x00ff", "f": 5, "l": "é", "g": "λ", "u": uuid, "d": "2020-01-02"}
+    row = {"n": 15, "b": "\\x00ff", "f": 5, "l": "é", "g": "λ", "u": uuid, "d": "2020-01-02"}
     changes = reader.changes()
-    assert changes == {"parts": TableChanges(added=[row]), "plain": TableChanges(added=[{"id": 8}], key=["id"])}, (
-        changes
-    )
+    plain = TableChanges(added=[{"id": 8}], key=["id"], row_numbers={"id": "plain"})
+    assert changes == {"parts": TableChanges(added=[row]), "plain": plain}, changes
     app("""create table close (f float, t text, p point);
         insert into close values (1234567, '', point(1, 2)), (0, 'a', null), (0, null, null)""")
     (reader,) = server_readers(MARIADB).values()
     app("update close set f = if(f, f + 1, 0), t = upper(coalesce(t, 'null'))")
     added = [(row["f"], row["t"]) for row in reader.changes()["close"].added]
     assert added == [(0, "A"), (0, "NULL"), (1234568, "")], added
+    check_ids(MARIADB, app, "bigint unsigned")
     check_common_cases(MARIADB, connect, "lock tables items write")
