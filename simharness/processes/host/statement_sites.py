@@ -10,7 +10,7 @@ from typing import Final
 
 from simharness.processes.protocols.sql import Transaction
 from simharness.processes.shared.process_protocol import Statement
-from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
+from simharness.simulator.process_formats.interactions import OPEN_SQLITE, Interaction, RequestEffect, Site
 from simharness.simulator.process_formats.origins import StatementOrigin
 
 _TAKES_WRITE_LOCK: Final = re.compile(r"BEGIN (IMMEDIATE|EXCLUSIVE)\b", re.IGNORECASE)
@@ -33,6 +33,15 @@ class StatementSites:
 
     def interaction_of(self, statement: Statement, instance: int, origin: StatementOrigin | None = None) -> Interaction:
         """Describe a statement. Call this once per statement, in order. `instance` counts the peer's starts."""
+        if statement.connection is None:
+            return Interaction(
+                site=self._site(OPEN_SQLITE),
+                peer=self._peer,
+                other_peer=self._peer,
+                effect=RequestEffect.ROUTINE,
+                text=OPEN_SQLITE,
+                origin=origin,
+            )
         key = (instance, statement.process, statement.connection)
         connection = self._connection_numbers.setdefault(key, len(self._connection_numbers) + 1)
         if not statement.is_in_transaction or connection not in self._transactions:
@@ -49,9 +58,8 @@ class StatementSites:
         if intent.summary.startswith("SELECT"):
             # SQLite has no stored functions through which a SELECT could write.
             effect = min(effect, RequestEffect.READ)
-        site = Site(service=self._service, type="statement", other=self._service, summary=intent.summary)
         return Interaction(
-            site=site,
+            site=self._site(intent.summary),
             peer=self._peer,
             other_peer=self._peer,
             connection=connection,
@@ -61,6 +69,9 @@ class StatementSites:
             is_uncommitted=intent.is_uncommitted and statement.is_in_transaction,
             origin=origin,
         )
+
+    def _site(self, summary: str) -> Site:
+        return Site(service=self._service, type="statement", other=self._service, summary=summary)
 
 
 def _with_standard_quotes(sql: str) -> str:

@@ -35,7 +35,7 @@ class _Announcement(NamedTuple):
 class _Hold:
     """An announced statement that has not run yet."""
 
-    connection: int
+    connection: int | None
     sql: str
     sleep_ns: int = 0
     """How much longer its thread must sleep."""

@@ -144,7 +144,11 @@ _TABLE: Final[Mapping[FaultVariant, _Row]] = {
     ),
     # TCP resends the message. Only its connection waits, so other messages of the same process overtake it.
     FaultVariant.HELD_BRIEFLY: _row(
-        _BRIEF_NS, ("request", _DROP, _RECEIVER), ("request", _SPIKE, _RECEIVER), ("statement", _HOLD, _SENDER)
+        _BRIEF_NS,
+        ("request", _DROP, _RECEIVER),
+        ("request", _SPIKE, _RECEIVER),
+        ("connect", _DROP, _SENDER),  # the receiver has no connection yet
+        ("statement", _HOLD, _SENDER),
     ),
     FaultVariant.REPLY_HELD: _row(_BRIEF_NS, ("reply", _DROP, _RECEIVER), ("reply", _PAUSE, _RECEIVER)),
     FaultVariant.REQUEST_LOST: _row(

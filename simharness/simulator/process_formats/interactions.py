@@ -20,6 +20,8 @@ INTERACTION: Final = "ProgramInteraction"
 """The kind of the event that `Interaction.as_event` builds."""
 AT_STATEMENT: Final = "a statement of SQLite"
 """A special value of `Stall.line`: stall the thread that is about to run the peer's latest SQLite statement."""
+OPEN_SQLITE: Final = "sqlite3.connect"
+"""The text and the summary of the pseudo-statement that opens a connection of SQLite."""
 UNKNOWN_TABLE: Final = "?"
 """An entry of `Interaction.tables`: the statement also reads from something that we could not identify."""
 
@@ -86,6 +88,11 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
         An immediate kill here interrupts the host call.
         """
         return self.type in ("change", "changed")
+
+    @property
+    def opens_connection(self) -> bool:
+        """Whether this opens a connection, to a server or to a database of SQLite."""
+        return self.type == "connect" or (self.type == "statement" and self.summary == OPEN_SQLITE)
 
     @property
     def listed(self) -> "Site":

@@ -19,7 +19,7 @@ from time import sleep  # bound before gevent patches it: no other greenlet can 
 from typing import Any, Final
 from weakref import WeakValueDictionary
 
-from simharness.processes.guest.hooks import after_import, replace
+from simharness.processes.guest.hooks import after_import, before, replace
 from simharness.processes.guest.origins import current_origin
 from simharness.processes.tracer.shared.guest_script import request
 from simharness.support.safe_repr import printable
@@ -48,6 +48,7 @@ class GuestStatements:
     def _install(self, module: Any) -> None:
         self._module = module
         self._execute_unannounced = module.Cursor.execute
+        before(module, "connect", self._announce_connect)
         for name in ("execute", "executemany", "executescript"):
             self._wrap_execute(name)
         for name in ("commit", "rollback", "__exit__"):
@@ -90,6 +91,10 @@ class GuestStatements:
 
         replace(self._module.Connection, name, end)
 
+    def _announce_connect(self, *_arguments: Any, **_options: Any) -> None:
+        if self._is_watched.value:
+            self._wait_for_tracer(None, "opening a connection", is_in_transaction=False)
+
     def _announce_implicit(self, connection: Any, sql: str, *, is_script: bool) -> None:
         """Announce the statement that `sqlite3` adds before this one, unless the program has set `autocommit`."""
         if isinstance(getattr(connection, "autocommit", None), bool):
@@ -114,8 +119,11 @@ class GuestStatements:
             get_number = self._connection_numbers[id(connection)] = partial(int, next(self._counter))
             self._module.Connection.create_collation(connection, "simharness", get_number)
         text = printable(_inline_parameters(sql, values))
+        self._wait_for_tracer(get_number(), text, is_in_transaction=connection.in_transaction)
+
+    def _wait_for_tracer(self, connection_number: int | None, text: str, *, is_in_transaction: bool) -> None:
         origin = current_origin() if self.records_origins else None
-        while wait_ns := request("statement", get_number(), text, connection.in_transaction, origin):
+        while wait_ns := request("statement", connection_number, text, is_in_transaction, origin):
             sleep(wait_ns / _NS_PER_SECOND)
 
 
