@@ -37,7 +37,7 @@ from simharness.simulator.process_formats.service_test import TEST_PEER
 from simharness.simulator.run import in_bundle_order, numbered_events
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.mutations import kind_of
-from simharness.simulator.scenario.scenario import Scenario, trial_of
+from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.raised import Raised
 from simharness.support.units import NS_PER_MS, seconds
 
@@ -63,8 +63,8 @@ def failure_from_verdicts(
         label=failure_label(verdict, None if program_error is None else program_error.event),
         headline="",  # each case below has its own
     )
-    if (trial := trial_of(scenario)) is not None:
-        failure = replace(failure, differences=new_differences(trial, records))
+    if scenario.test is not None and scenario.test.consistency is not None:
+        failure = replace(failure, differences=new_differences(scenario.test, records))
 
     if verdict.kind == RULES_HOLD:  # the report shows the steps, but a step may have waited for a server in vain
         events = [(record.host_id, record.event) for record in records if isinstance(record, EventRecord)]

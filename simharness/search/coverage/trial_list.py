@@ -19,7 +19,7 @@ _MAX_NAMES: Final = 6
 LIMITS_OF_EVERY_CHECK: Final = (
     "No consistency check tries: three requests at once; a race together with a fault; crashes of databases "
     "and brokers; holds before reads of tables that the other request does not write; races in work that begins "
-    "more than `settle_seconds` after a request."
+    "more than `settle_seconds` after a request. None compares the body of an error, or of a response under a fault."
 )
 
 
@@ -44,6 +44,8 @@ class CheckFindings(msgspec.Struct, kw_only=True, omit_defaults=True):
     trials: list[ListedTrial] = []
     masks: list[tuple[str, str]] = []
     """Pairs of a table and a column, or a path inside a column."""
+    uncompared_bodies: list[str] = []
+    """The requests whose response body a race does not compare, each with the reason."""
     ignored: list[str] = []
     matched: list[str] = []
     """The entries of `ignored` that match what a request changes."""
@@ -74,6 +76,7 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
     unfinished: list[str]
     """The titles for which some trials have run, but not all."""
     masks: dict[str, list[str]]
+    uncompared_bodies: list[str]
     ignored: list[str]
     unmatched: list[str]
     """The entries of `ignore` that match nothing that a request changes by itself."""
@@ -106,6 +109,7 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
             "Untried in this search": _join_truncated(self.untried),
             "Partly tried": _join_truncated(self.unfinished),
             "Masked": ", ".join(f"{table} ({', '.join(paths)})" for table, paths in self.masks.items()),
+            "Bodies not compared": "; ".join(self.uncompared_bodies),
             "Ignored": ", ".join(self.ignored),
             "Ignored, but changed by no single request": ", ".join(self.unmatched),
             "Accepted": f"{len(self.accepted)} of the entries in {self.accepted_file}" if self.accepted else "",
@@ -173,6 +177,7 @@ class TrialList:
             untried=[title for title in pending if title not in tried],
             unfinished=[title for title in pending if title in tried],
             masks={table: [path for other, path in masks if other == table] for table, _ in masks},
+            uncompared_bodies=sorted({body for findings in self.findings for body in findings.uncompared_bodies}),
             ignored=sorted(matched),
             unmatched=sorted({name for findings in self.findings for name in findings.ignored} - matched),
             accepted_file=self.accepted_file,

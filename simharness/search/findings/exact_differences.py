@@ -28,7 +28,7 @@ from simharness.simulator.process_formats.consistency import (
     Difference,
 )
 from simharness.simulator.process_formats.program_events import NO_RETURN, PROGRAM_FAILED
-from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, TEST_PEER
+from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, TEST_PEER, ServiceTestDecl
 
 _FRAME: Final = re.compile(r'File "([^"\n]*/)?[^"/\n]*", line \d+, in .*\n[ |]+(?!File ")([^ |].*)')
 """Captures the folder and the source line of a frame in a traceback."""
@@ -39,8 +39,11 @@ def can_be_accepted(error: Mapping[str, Any]) -> bool:
     return not error.get("is_not_simulated") and error.get("signature") != NO_RETURN
 
 
-def error_subject(error: Mapping[str, Any]) -> str:
-    """Name the error of a `ProgramFailed` event by its class, its source line and the line that has called it.
+def error_subject(error: Mapping[str, Any], service: str | None) -> str:
+    """Name the error of a `ProgramFailed` event by its service, its class, its source line and the line that has called it.
+
+    `service` is None for the test peer. Services may share their code, and an error that is harmless in one
+    need not be so in another.
 
     The caller tells apart the users of a helper such as `query`. A caller in another folder is
     probably a framework, whose lines change with each version, so it is left out.
@@ -52,9 +55,11 @@ def error_subject(error: Mapping[str, Any]) -> str:
         File "app/db.py", line 2, in sql
           run(text)
 
-    has the subject `KeyError at app/db.py: run(text), called by add_tag()`.
+    has the subject `web: KeyError at app/db.py: run(text), called by add_tag()`.
     """
     label = program_failure_label(error)
+    if service is not None:
+        label = f"{service}: {label}"
     frames = _FRAME.findall(str(error.get("traceback")))
     for (caller_folder, caller_source), (folder, source) in reversed(list(pairwise(frames))):
         if label.endswith(f": {source}"):
@@ -62,8 +67,10 @@ def error_subject(error: Mapping[str, Any]) -> str:
     return label
 
 
-def new_differences(trial: ConsistencyTrial, records: Sequence[Record]) -> tuple[Difference, ...]:
+def new_differences(test: ServiceTestDecl, records: Sequence[Record]) -> tuple[Difference, ...]:
     """Return the differences and errors that have failed a trial. There are none if it has failed before its requests."""
+    trial = test.consistency
+    assert trial is not None
     found = []
     has_compared_state = False
     for peer, event in _events_of_trial(records):
@@ -75,7 +82,8 @@ def new_differences(trial: ConsistencyTrial, records: Sequence[Record]) -> tuple
             # An error of the test peer ends the run. Accepting an early one would pass a trial without a comparison.
             has_prevented_comparison = peer == TEST_PEER and not has_compared_state
             if not has_prevented_comparison and can_be_accepted(event):
-                found.append(Difference(trial.title, error_subject(event), is_error=True))
+                subject = error_subject(event, test.service_by_peer().get(str(peer)))
+                found.append(Difference(trial.title, subject, is_error=True))
     return tuple(dict.fromkeys(found))
 
 

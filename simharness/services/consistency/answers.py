@@ -10,10 +10,11 @@ such as 409, 429 or 503. Only three things are wrong, whatever the tables contai
 - A request gets a failure other than 503 that it gets in neither serial order.
 - A request that only reads gets a final refusal, such as 404, that it gets in neither serial order.
 
-The body of a request that only reads is compared as a table of the state; see `response_table`.
+The body of a success is compared as a table of the state; see `response_table`.
 """
 
 import hashlib
+import json
 from collections.abc import Callable, Sequence
 from http import HTTPStatus
 from operator import attrgetter
@@ -22,6 +23,7 @@ from urllib.parse import unquote
 
 from simharness.processes.protocols import http
 from simharness.processes.shared.table_changes import TableRow
+from simharness.services.consistency.masks import Mask
 from simharness.services.shared.consistency_script import TRY_LATER, HttpAnswer, HttpRequest, is_failure, is_success
 from simharness.simulator.process_formats.consistency import NO_ANSWER, AnswerDifference
 
@@ -59,8 +61,24 @@ def response_table(name: str) -> str:
     return f"response to {name}"
 
 
+def whole_body_mask(table: str) -> Mask:
+    """Return the mask that leaves nothing of a response to compare."""
+    return Mask((table, "body"))
+
+
+def has_json_body(answer: HttpAnswer) -> bool:
+    """Tell whether a body is JSON, and short enough to be compared value by value."""
+    try:
+        json.loads(answer.body)
+    except (ValueError, RecursionError):
+        return False
+    return len(answer.body) <= _MAX_BODY_BYTES
+
+
 def response_row(answer: HttpAnswer) -> TableRow:
     """Return the only row of a response's table."""
+    if has_json_body(answer):
+        return {"body": json.loads(answer.body)}
     if len(answer.body) > _MAX_BODY_BYTES:
         return {"body": hashlib.sha256(answer.body).hexdigest()}
     return {"body": answer.body.decode("utf-8", "backslashreplace").strip()}

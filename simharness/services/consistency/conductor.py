@@ -13,7 +13,7 @@ In a trial, an *oracle* says which states and errors are *allowed*, because they
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 import msgspec
@@ -75,6 +75,7 @@ class TrialConductor:
     """The requests to send before the script."""
     cut_at: int | None = None
     """The number of the message at which the function is cut off."""
+    service_by_peer: Mapping[str, str] = field(default_factory=dict)
     read_count: int = 1
     """How often the state is read. With an oracle, this applies only as long as every read is allowed."""
     oracle: Oracle | None = None
@@ -185,31 +186,33 @@ class TrialConductor:
         if kind == PROGRAM_ERROR_TOLERATED:
             return event
         if peer != TEST_PEER:
-            return self._review_service_error(event)
+            return self._review_service_error(peer, event)
         return self._review_test_error(event)
 
     def _review_test_error(self, event: Mapping[str, Any]) -> Mapping[str, Any]:
         if self._inconsistency is not None:
             return {**event, INCONSISTENCY: msgspec.to_builtins(self._inconsistency)}
         # An error of the test peer ends the run, so accepting an earlier one would skip the comparison.
-        if self._has_compared_state and self._is_accepted(event):  # as when a service never recovers
-            return self.review(TEST_PEER, {"kind": TEST_RETURNED, ACCEPTED_ERROR: error_subject(event)})
+        subject = self._accepted_subject(TEST_PEER, event)
+        if self._has_compared_state and subject:  # as when a service never recovers
+            return self.review(TEST_PEER, {"kind": TEST_RETURNED, ACCEPTED_ERROR: subject})
         return event
 
-    def _is_accepted(self, error: Mapping[str, Any]) -> bool:
-        return (
-            self.oracle is not None and can_be_accepted(error) and error_subject(error) in self.oracle.accepted_errors
-        )
+    def _accepted_subject(self, peer: str, error: Mapping[str, Any]) -> str | None:
+        """Return the subject of an error if the user has accepted it."""
+        if self.oracle is None or not can_be_accepted(error):
+            return None
+        subject = error_subject(error, self.service_by_peer.get(peer))
+        return subject if subject in self.oracle.accepted_errors else None
 
-    def _review_service_error(self, event: Mapping[str, Any]) -> Mapping[str, Any]:
+    def _review_service_error(self, peer: str, event: Mapping[str, Any]) -> Mapping[str, Any]:
         error = UnhandledError(event["signature"], tuple(_FRAME.findall(event.get("traceback", ""))))
         self._seen.errors.append(error)
         if self.oracle and error in self.oracle.errors:
             return {**event, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.ALSO_SERIAL.value}
-        if self._is_accepted(event):
+        if subject := self._accepted_subject(peer, event):
             self._accepted_error_count += 1
-            label = error_subject(event)
-            return {**event, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.ACCEPTED.value, ACCEPTED_ERROR: label}
+            return {**event, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.ACCEPTED.value, ACCEPTED_ERROR: subject}
         return event
 
     def _why_untested(self) -> str:

@@ -1,110 +1,27 @@
 """Compare two states, apart from their masked values.
 
 A *state* lists the rows that a run has added to and removed from each table; an update does both.
-A *mask* marks a value that varies between correct runs, such as an id (`masks.py`). `actual` is the
-state of a trial, and `expected` is the state of a serial run.
+`actual` is the state of a trial, and `expected` is the state of a serial run.
 
-Each row is first converted to its *compared form*, in which masked values look alike. A mask hides
-only what a request has written: NULL stays apart from a value, and so does a value that is left as
-it was. The rows that only one state has are then paired up, to say which columns differ.
+Each row is first converted to its *compared form*, in which masked values such as ids look alike.
+The rows that only one state has are then paired up, to say which columns differ. Last, `renaming.py`
+checks that both states use their new ids and tokens in the same places.
 """
 
-from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Final, Self
+from collections import Counter
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from simharness.processes.shared.table_changes import State, TableChanges, TableRow
-from simharness.services.consistency.masks import Mask, Noise, PathStep, RowSample, ValuePath, unix_seconds
+from simharness.services.consistency.compared_form import ABSENT, Masker, encodable, shown, shown_columns, shown_key
+from simharness.services.consistency.masks import Noise
+from simharness.services.consistency.renaming import ComparedState, wrong_links
 from simharness.services.consistency.states import UNCHANGED, RowChange, canonical_text, row_changes
 from simharness.simulator.process_formats.consistency import RowDifference
-
-_MAX_VALUE_CHARS: Final = 400
-_CONTEXT_CHARS: Final = 40
-"""A long value is shown from this many characters before its first difference."""
-_ABSENT: Final = object()
-"""Stands for a field that only the other row has."""
-
-
-class _Masked(str):
-    """The compared form of a masked value. It keeps the real value for reports.
-
-    Rows are compared as JSON, in which this is a placeholder string that depends only on the time group.
-    """
-
-    __slots__ = ("value",)
-    value: object
-
-    def __new__(cls, value: object, group: int = 0) -> Self:
-        masked = super().__new__(cls, f"\0masked {group}")
-        masked.value = value
-        return masked
-
-
-class _Masker:
-    """Converts rows to their compared form.
-
-    Times are compared by *group*: sorted times at one path belong to the same group while each is
-    within the tolerance of the one before. Call `group_times` with all rows first. Without that call,
-    all times are in one group.
-    """
-
-    def __init__(self, noise: Collection[Noise]) -> None:
-        masks = [mask for mask in noise if isinstance(mask, Mask)]
-        samples = [sample for sample in noise if isinstance(sample, RowSample)]
-        noisy_rows = {(sample.path, sample.key) for sample in samples if not sample.is_stable}
-        self._stable_rows = {(sample.path, sample.key) for sample in samples} - noisy_rows
-        self._paths = {mask.path for mask in masks}
-        self._time_paths = self._paths - {mask.path for mask in masks if not mask.is_time}
-        self._seen_times: defaultdict[ValuePath, set[int]] = defaultdict(set)
-        self._groups: dict[tuple[ValuePath, int], int] = {}
-        """Maps a path and a time to its group, which is identified by the group's earliest time."""
-
-    def group_times(self, table: str, rows: Iterable[RowChange], tolerance_seconds: int) -> None:
-        """Group the masked times of a table."""
-        self._seen_times.clear()
-        for row in rows:
-            self.compared_row(table, row)  # only to collect the row's masked times in `_seen_times`
-        for path, times in self._seen_times.items():
-            group = previous = min(times)
-            for time in sorted(times):
-                if time - previous > tolerance_seconds:
-                    group = time
-                self._groups[path, time] = group
-                previous = time
-
-    def compared_row(self, table: str, row: RowChange) -> TableRow:
-        """Return a row in which the written values are masked."""
-        compared = dict(row.new)
-        for column, value in row.written.items():
-            is_stable = bool(row.old) and ((table, column), row.key) in self._stable_rows
-            if not is_stable:
-                compared[column] = self._compared((table, column), value)
-        return compared
-
-    def _compared(self, path: ValuePath, value: object) -> object:
-        if value is not None and path in self._paths:
-            return self._masked(path, value)
-        item_path = (*path, PathStep.ITEM)
-        if isinstance(value, dict) and (*path, PathStep.KEYS) in self._paths:
-            return sorted((self._compared(item_path, item) for item in value.values()), key=canonical_text)
-        if isinstance(value, dict):
-            return {name: self._compared((*path, name), item) for name, item in value.items()}
-        if isinstance(value, list):
-            items = [self._compared(item_path, item) for item in value]
-            return sorted(items, key=canonical_text) if (*path, PathStep.ORDER) in self._paths else items
-        return value
-
-    def _masked(self, path: ValuePath, value: object) -> _Masked:
-        time = unix_seconds(value) if path in self._time_paths else None
-        if time is None:
-            return _Masked(value)
-        self._seen_times[path].add(time)
-        return _Masked(value, self._groups.get((path, time), 0))
 
 
 def unstable_tables(first: State, second: State, masks: Collection[Noise]) -> list[str]:
     """Return the tables in which two fault-free runs differ beyond the masks. Their earlier rows may have other ids."""
-    masker = _Masker(masks)
+    masker = Masker(masks)
 
     def effect(table: str, state: State) -> tuple[int, Counter[str]]:
         changes = state.get(table, UNCHANGED)
@@ -121,54 +38,37 @@ def differences(
 
     Masked times differ if they are more than `tolerance_seconds` apart.
     """
-    masker = _Masker(masks)
+    masker = Masker(masks)
     found: list[RowDifference] = []
+    actual_tables: dict[str, list[TableRow]] = {}
+    expected_tables: dict[str, list[TableRow]] = {}
     for table, changes in sorted((actual | expected).items()):
         actual_changes = actual.get(table, UNCHANGED)
         expected_changes = expected.get(table, UNCHANGED)
         actual_rows = _affected_rows(actual_changes, expected_changes)
         expected_rows = _affected_rows(expected_changes, actual_changes)
         masker.group_times(table, [*actual_rows, *expected_rows], tolerance_seconds)
-        found += _table_differences(
-            table,
-            changes.key,
-            [masker.compared_row(table, row) for row in actual_rows],
-            [masker.compared_row(table, row) for row in expected_rows],
-        )
-    return found or list(_wrong_references(actual, expected))
+        actual_forms = [masker.compared_row(table, row) for row in actual_rows]
+        expected_forms = [masker.compared_row(table, row) for row in expected_rows]
+        found += _table_differences(table, changes.key, actual_forms, expected_forms)
+        # A difference may be accepted, so it must not hide a wrong link in the rest of the state.
+        actual_tables[table], expected_tables[table] = _equal_parts(actual_forms, expected_forms)
+    return [*found, *wrong_links(ComparedState(actual, actual_tables), ComparedState(expected, expected_tables))]
 
 
-def _wrong_references(actual: State, expected: State) -> Iterator[RowDifference]:
-    """Compare how many rows refer to each new row. Masks make all new ids alike, even if two items share one order."""
-    new_ids = {table: _new_ids(changes) for table, changes in expected.items()}
-    for table, changes in sorted(expected.items()):
-        for column in dict.fromkeys(name for row in changes.added for name in row if [name] != changes.key):
-            expected_values = _count_values(changes, column)
-            actual_counts = sorted(_count_values(actual.get(table, UNCHANGED), column).values())
-            expected_counts = sorted(expected_values.values())
-            if actual_counts != expected_counts and _are_references(set(expected_values), table, new_ids):
-                name = f"{column} (rows for each id)"
-                yield RowDifference(
-                    table=table, key={}, actual={name: str(actual_counts)}, expected={name: str(expected_counts)}
-                )
+def _equal_parts(actual: list[TableRow], expected: list[TableRow]) -> tuple[list[TableRow], list[TableRow]]:
+    """Return the rows of two tables without the columns that differ, or no rows if the rest still differs."""
 
+    def values_of(column: str, rows: list[TableRow]) -> Counter[str]:
+        return Counter(canonical_text(row.get(column)) for row in rows)
 
-def _are_references(values: set[str], table: str, new_ids: Mapping[str, set[str]]) -> bool:
-    """Tell whether the values that a serial run has written to one column of `table` refer to new rows."""
-    if values & new_ids[table] and len(values - new_ids[table]) <= 1:
-        return True  # a chain, such as revisions with their parents. Only its first row refers to an old row
-    return bool(values) and any(values <= ids for ids in new_ids.values())
-
-
-def _new_ids(changes: TableChanges) -> set[str]:
-    if len(changes.key) != 1:
-        return set()
-    return {canonical_text(row.new.get(changes.key[0])) for row in row_changes(changes) if not row.old}
-
-
-def _count_values(changes: TableChanges, column: str) -> Counter[str]:
-    values = [row.written.get(column) for row in row_changes(changes)]
-    return Counter(canonical_text(value) for value in values if value is not None)
+    columns = dict.fromkeys(column for row in actual for column in row)
+    equal_columns = [column for column in columns if values_of(column, actual) == values_of(column, expected)]
+    actual = [{column: row.get(column) for column in equal_columns} for row in actual]
+    expected = [{column: row.get(column) for column in equal_columns} for row in expected]
+    if Counter(map(canonical_text, actual)) != Counter(map(canonical_text, expected)):
+        return [], []
+    return actual, expected
 
 
 def _affected_rows(own: TableChanges, other: TableChanges) -> list[RowChange]:
@@ -188,14 +88,13 @@ def _table_differences(
 
     def unpaired(row: TableRow, *, is_surplus: bool) -> RowDifference:
         text = canonical_text(row)
-        columns = {
-            name: _shown(value) for name, value in row.items() if name not in key and not isinstance(value, _Masked)
-        }
+        columns = {name: value for name, value in shown_columns(row).items() if name not in key}
         return RowDifference(
             table=table,
-            key=_shown_key(row, key),
+            key=shown_key(row, key),
             actual=columns if is_surplus else None,
             expected=None if is_surplus else columns,
+            unmasked=shown_columns(row),
             counts=(actual_counts[text], expected_counts[text]),
         )
 
@@ -236,17 +135,24 @@ def _changed_row(table: str, key: Sequence[str], actual: TableRow, expected: Tab
     actual_texts = {}
     expected_texts = {}
     for path, (actual_value, expected_value) in _differing_values(actual, expected).items():
-        actual_texts[_encodable(path)] = _shown(actual_value, beside=expected_value)
-        expected_texts[_encodable(path)] = _shown(expected_value, beside=actual_value)
-    return RowDifference(table=table, key=_shown_key(actual, key), actual=actual_texts, expected=expected_texts)
+        actual_texts[encodable(path)] = shown(actual_value, beside=expected_value)
+        expected_texts[encodable(path)] = shown(expected_value, beside=actual_value)
+    equal_columns = {name: value for name, value in actual.items() if _are_equal(value, expected.get(name, ABSENT))}
+    return RowDifference(
+        table=table,
+        key=shown_key(actual, key),
+        actual=actual_texts,
+        expected=expected_texts,
+        unmasked=shown_columns(equal_columns),
+    )
 
 
 def _differing_values(first: TableRow, second: TableRow, prefix: str = "") -> dict[str, tuple[object, object]]:
     """Return both values at each path where two rows differ, such as `data.credit`."""
     found: dict[str, tuple[object, object]] = {}
     for name in first | second:
-        one = first.get(name, _ABSENT)
-        other = second.get(name, _ABSENT)
+        one = first.get(name, ABSENT)
+        other = second.get(name, ABSENT)
         if _are_equal(one, other):
             continue
         if isinstance(one, dict) and isinstance(other, dict):
@@ -259,7 +165,7 @@ def _differing_values(first: TableRow, second: TableRow, prefix: str = "") -> di
 
 
 def _are_equal(one: object, other: object) -> bool:
-    return one is not _ABSENT and other is not _ABSENT and canonical_text(one) == canonical_text(other)
+    return one is not ABSENT and other is not ABSENT and canonical_text(one) == canonical_text(other)
 
 
 def _are_lists_of_objects(one: object, other: object) -> bool:
@@ -271,37 +177,3 @@ def _are_lists_of_objects(one: object, other: object) -> bool:
 
 def _by_index(items: Iterable[object]) -> TableRow:
     return {str(index): item for index, item in enumerate(items)}
-
-
-def _shown_key(row: TableRow, key: Sequence[str]) -> dict[str, str]:
-    return {name: _shown(row.get(name)) for name in key}
-
-
-def _shown(value: object, beside: object = _ABSENT) -> str:
-    """Format a value for a report. A long value is cut so that its first difference from `beside` remains."""
-    if value is _ABSENT:
-        return "absent"
-    if value is None:
-        return "NULL"
-    text = canonical_text(_unmasked(value))
-    if len(text) > _MAX_VALUE_CHARS and beside is not _ABSENT:
-        pairs = zip(text, canonical_text(_unmasked(beside)), strict=False)
-        first_difference = next((index for index, (one, other) in enumerate(pairs) if one != other), 0)
-        if first_difference > _CONTEXT_CHARS:
-            text = f"...{text[first_difference - _CONTEXT_CHARS :]}"
-    return _encodable(text[:_MAX_VALUE_CHARS])
-
-
-def _encodable(text: str) -> str:
-    """Escape a lone surrogate, which JSON allows but an event does not."""
-    return text.encode("utf-8", "backslashreplace").decode()
-
-
-def _unmasked(value: object) -> object:
-    if isinstance(value, _Masked):
-        return value.value
-    if isinstance(value, dict):
-        return {name: _unmasked(item) for name, item in value.items()}
-    if isinstance(value, list):
-        return [_unmasked(item) for item in value]
-    return value

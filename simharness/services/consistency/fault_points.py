@@ -29,6 +29,7 @@ from simharness.simulator.scenario.mutations import Triggered
 from simharness.support.units import NS_PER_MS
 
 _VARIANTS: Final[Mapping[tuple[Disturbance, str], FaultVariant]] = {
+    ("hold", "connect"): FaultVariant.HELD_BRIEFLY,
     ("hold", "request"): FaultVariant.HELD_BRIEFLY,
     ("hold", "statement"): FaultVariant.HELD_BRIEFLY,
     ("lose_request", "request"): FaultVariant.REQUEST_LOST,

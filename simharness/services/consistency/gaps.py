@@ -9,17 +9,21 @@ from simharness.services.consistency.fault_points import compared_writes, hold_p
 from simharness.services.consistency.order import Order
 from simharness.services.consistency.serial_runs import SerialRuns
 from simharness.services.shared.consistency_script import HttpAnswer, HttpRequest, is_success
+from simharness.simulator.process_formats.consistency import ConsistencyTrial
 
 
 def has_effect(runs: SerialRuns, position: int) -> bool:
-    """Tell whether a request that should write does change the state. One that need not write always passes.
+    """Tell whether a request that should write does change the state. One that need not write always passes."""
+    return _need_not_write(runs, position) or _changes_state(runs, position)
+
+
+def _changes_state(runs: SerialRuns, position: int) -> bool:
+    """Tell whether a request succeeds and changes the state, at its own place in the test or at an earlier one.
 
     The test may expect a refusal, as for the last seat. That request changes the state if it is sent earlier.
     A server error is not such a refusal: an earlier request may have left the server broken.
     """
     request = runs.requests[position]
-    if _need_not_write(runs, position):
-        return True
     if is_server_error(runs.alone(position).first_answer):
         return False
     for start in range(position, 0, -1):
@@ -31,11 +35,20 @@ def has_effect(runs: SerialRuns, position: int) -> bool:
     return False
 
 
-def is_working(runs: SerialRuns, position: int) -> bool:
+def optional_writers(runs: SerialRuns, trial: ConsistencyTrial) -> tuple[str, ...]:
+    """Return the names of the trial's requests that change the state although they need not, as a GET may."""
+    positions = [position for position in dict.fromkeys(trial.requests) if _need_not_write(runs, position)]
+    writers = [
+        position for position in positions if runs.alone(position).first.state and not _is_refused(runs, position)
+    ]
+    return tuple([runs.names[position] for position in writers])
+
+
+def is_working(runs: SerialRuns, trial: ConsistencyTrial, position: int) -> bool:
     """Tell whether a request does what it is meant to do. A saved trial is not fixed if its login has merely stopped working."""
-    if _need_not_write(runs, position):
+    if _need_not_write(runs, position) and runs.names[position] not in trial.writers:
         return not _is_refused(runs, position)
-    return has_effect(runs, position)
+    return _changes_state(runs, position)
 
 
 def _need_not_write(runs: SerialRuns, position: int) -> bool:
@@ -70,7 +83,10 @@ def gaps_of_request(runs: SerialRuns, position: int) -> Iterator[str]:
     (answer,) = run.first.answers
     if _is_refused(runs, position):
         yield f"a successful {name}, which answered {answer_text(answer)}"
-    if options.races and run.first.state and not hold_points(runs, Order.of(position)):
+    can_be_held = any(
+        not point.visit.interaction.site.opens_connection for point in hold_points(runs, Order.of(position))
+    )
+    if options.races and run.first.state and not can_be_held:
         yield f"races inside {name}, which sends no statement that can be held"
     for visit in compared_writes(run, options):
         site = visit.interaction.site

@@ -1,12 +1,16 @@
 """Choose the faults that a search tries on one request.
 
-A fault inside a transaction only rolls it back, so faults hit *durable* writes: commits, writes
-outside a transaction, and messages. Each first loses its reply. That trial shows whether a crash and
-a lost request can leave any other data there.
+A fault inside a transaction only rolls it back. So faults hit only *durable* writes: commits, writes
+outside a transaction, and messages. A *visit* is one statement, message, reply or file change of a run.
 
-A service must crash between any two of its durable writes. It crashes before each SQLite statement
-or file change, and after each reply. That leaves the time between a write without a reply and the
-next message, so it also crashes before such a message.
+The aim is to interrupt the service between any two durable writes, with few trials:
+
+- A write to a server loses its reply. Depending on that trial, `further_faults` adds a crash and a lost request.
+- A message without a reply is lost.
+- Before a write to SQLite or to a file, the service crashes.
+
+The last two cases leave a gap: no fault separates such a write from a message that follows it. So the
+service also crashes before that message.
 """
 
 from collections.abc import Sequence
@@ -19,32 +23,78 @@ from simharness.simulator.process_formats.service_test import TEST_PEER
 
 
 def first_faults(runs: SerialRuns, position: int) -> list[TrialFault]:
-    """Return the lost replies of a request, and the other faults at and after the writes that have no reply."""
-    lost_replies = _durable_faults(runs, position, "lose_reply")
-    others = [fault for fault in _other_faults(runs, position) if not any(map(fault.is_at_point_of, lost_replies))]
+    """Return the faults of the request at `position` that are tried whatever other trials show."""
+    lost_replies = _faults_at_durable_writes(runs, position, "lose_reply")
+    at_writes_without_reply = [
+        fault
+        for fault in _crashes_and_lost_requests(runs, position)
+        if not any(fault.is_at_point_of(lost_reply) for lost_reply in lost_replies)
+    ]
     messages = messages_after_unanswered_writes(compared_visits(runs.alone(position), runs.options))
-    crashes = [point.fault for point in fault_points(runs, position, "crash_before") if point.visit in messages]
-    return lost_replies + others + crashes
+    before_messages = [point.fault for point in fault_points(runs, position, "crash_before") if point.visit in messages]
+    return lost_replies + at_writes_without_reply + before_messages
+
+
+def further_faults(runs: SerialRuns, position: int, tried: TrialFault, visits: Sequence[Visit]) -> list[TrialFault]:
+    """Return the faults to try after the trial with the fault `tried`, whose visits are `visits`.
+
+    After a lost reply, these are a crash and a lost request at the same write. But most services just give
+    up when they lose a reply. A crash after that write then leaves the same data, and a lost request leaves
+    the same data as a lost reply to the previous write, so both are skipped. The first and the last write
+    get them anyway, because a crash also loses what the process keeps in memory.
+    """
+    if tried.kind != "lose_reply":
+        return []
+    lost_replies = _faults_at_durable_writes(runs, position, "lose_reply")
+    is_first_or_last = tried not in lost_replies[1:-1]
+    if not is_first_or_last and has_given_up(tried, visits):
+        return []
+    return [fault for fault in _crashes_and_lost_requests(runs, position) if fault.is_at_point_of(tried)]
+
+
+def has_given_up(lost_reply: TrialFault, visits: Sequence[Visit]) -> bool:
+    """Tell whether no service has written anything between a lost reply and the retry of the test's client."""
+    request_under_test = _first_request_of_test(visits).interaction.site
+    is_after_lost_reply = False
+    for visit in visits:
+        site = visit.interaction.site
+        if not is_after_lost_reply:
+            is_after_lost_reply = site.type == "reply" and (site.listed, visit.nth) == (lost_reply.site, lost_reply.nth)
+        elif site == request_under_test:
+            return True
+        elif visit.is_write:
+            return False
+    return False  # the client has not retried, so the service has coped with the lost reply
+
+
+def _first_request_of_test(visits: Sequence[Visit]) -> Visit:
+    """Return the request under test. The test peer also sends queries, to read the state."""
+    requests = (visit for visit in visits if visit.interaction.site.type == "request")
+    return next(visit for visit in requests if visit.interaction.site.service == TEST_PEER)
 
 
 def messages_after_unanswered_writes(visits: Sequence[Visit]) -> list[Visit]:
-    """Return each durable message whose sender has had no reply since its previous write."""
+    """Return each durable message that follows a write of the same peer, without a reply between them."""
     messages = []
-    unanswered_by_peer: dict[str, Visit] = {}
-    for visit in visits:
+    unanswered_write_by_peer: dict[str, Visit] = {}
+    for visit in filter(_is_write_or_its_reply, visits):
         interaction = visit.interaction
-        site_type = interaction.site.type
-        is_uncommitted_message = interaction.is_uncommitted and site_type != "statement"
-        if is_uncommitted_message or not interaction.effect.can_write:
+        if interaction.site.type == "reply":
+            receiver = interaction.other_peer
+            unanswered_write_by_peer.pop(receiver, None)
             continue
-        if site_type == "reply":
-            unanswered_by_peer.pop(interaction.other_peer, None)
-            continue
-        previous = unanswered_by_peer.get(interaction.peer)
-        if site_type == "request" and previous and not _is_pipelined(previous, visit):
+        previous = unanswered_write_by_peer.get(interaction.peer)
+        if interaction.site.type == "request" and previous and not _is_pipelined(previous, visit):
             messages.append(visit)
-        unanswered_by_peer[interaction.peer] = visit
+        unanswered_write_by_peer[interaction.peer] = visit
     return messages
+
+
+def _is_write_or_its_reply(visit: Visit) -> bool:
+    """Leave out reads, and the messages within a server's transaction, since no fault hits them or their replies."""
+    interaction = visit.interaction
+    is_in_transaction_of_server = interaction.is_uncommitted and interaction.site.type != "statement"
+    return interaction.effect.can_write and not is_in_transaction_of_server
 
 
 def _is_pipelined(previous: Visit, message: Visit) -> bool:
@@ -53,56 +103,29 @@ def _is_pipelined(previous: Visit, message: Visit) -> bool:
     return is_same_connection and previous.after_ms == message.after_ms
 
 
-def faults_after_lost_reply(
-    runs: SerialRuns, position: int, lost_reply: TrialFault, visits: Sequence[Visit]
-) -> list[TrialFault]:
-    """Return the other faults at the write whose reply was lost. `visits` are those of that trial.
-
-    If the service just gave up, a crash after that write would leave the same data, and a lost request
-    would leave the data of the previous write. The first and last writes get these faults anyway,
-    because a crash also loses what the process keeps in memory.
-    """
-    lost_replies = _durable_faults(runs, position, "lose_reply")
-    if lost_reply in lost_replies[1:-1] and has_given_up(lost_reply, visits):
-        return []
-    return [fault for fault in _other_faults(runs, position) if fault.is_at_point_of(lost_reply)]
-
-
-def has_given_up(lost_reply: TrialFault, visits: Sequence[Visit]) -> bool:
-    """Tell whether the client has retried after a lost reply, and no service has written anything in between."""
-    has_lost_reply = False
-    client_request = next(visit.interaction.site for visit in visits if visit.interaction.client == TEST_PEER)
-    for visit in visits:
-        site = visit.interaction.site
-        if not has_lost_reply:
-            has_lost_reply = site.type == "reply" and (site.listed, visit.nth) == (lost_reply.site, lost_reply.nth)
-        elif site == client_request:
-            return True
-        elif visit.is_write:
-            return False
-    return False
-
-
 def durable_writes(writes: Sequence[Visit]) -> list[Visit]:
-    """Leave out each uncommitted write that a commit follows.
+    """Leave out each write inside a transaction, if a commit follows on its connection.
 
     A write without a later commit stays, because the transaction may end in a way that we do not recognise.
     """
     durable = []
-    connections_with_commit = set[tuple[str, int]]()
+    connections_with_later_commit = set[tuple[str, int]]()
     for write in reversed(writes):
         if not write.interaction.is_uncommitted:
-            connections_with_commit.add(write.connection)
+            connections_with_later_commit.add(write.connection)
             durable.append(write)
-        elif write.connection not in connections_with_commit:
+        elif write.connection not in connections_with_later_commit:
             durable.append(write)
-    return durable[::-1]
+    durable.reverse()
+    return durable
 
 
-def _other_faults(runs: SerialRuns, position: int) -> list[TrialFault]:
-    return _durable_faults(runs, position, "crash") + _durable_faults(runs, position, "lose_request")
+def _crashes_and_lost_requests(runs: SerialRuns, position: int) -> list[TrialFault]:
+    crashes = _faults_at_durable_writes(runs, position, "crash")
+    return crashes + _faults_at_durable_writes(runs, position, "lose_request")
 
 
-def _durable_faults(runs: SerialRuns, position: int, kind: Disturbance) -> list[TrialFault]:
+def _faults_at_durable_writes(runs: SerialRuns, position: int, kind: Disturbance) -> list[TrialFault]:
+    """Return one fault of this kind for each durable write that can suffer it."""
     fault_by_visit = {point.visit: point.fault for point in fault_points(runs, position, kind)}
     return [fault_by_visit[visit] for visit in durable_writes(list(fault_by_visit))]

@@ -2,6 +2,7 @@
 
 A *hold* pauses one request before a statement or message, so that the other request can overtake it.
 A request is held before each write, and before each read of something that the other request writes.
+It is also held while it opens a connection, because a client that connects on first use may be shared.
 """
 
 from typing import NamedTuple
@@ -13,7 +14,7 @@ from simharness.services.consistency.order import Order
 from simharness.services.consistency.serial_runs import SerialRuns
 from simharness.services.shared.consistency_script import CheckOptions
 from simharness.simulator.process_formats.consistency import TrialFault
-from simharness.simulator.process_formats.interactions import UNKNOWN_TABLE, Interaction
+from simharness.simulator.process_formats.interactions import UNKNOWN_TABLE, Interaction, RequestEffect
 
 
 class Hold(NamedTuple):
@@ -25,7 +26,7 @@ class Hold(NamedTuple):
 
 
 def holds_of(runs: SerialRuns, order: Order) -> list[Hold]:
-    """Return the holds of the first request of an order: those at writes, and then those at reads."""
+    """Return the holds of the first request of an order: those at writes, then at reads, and then at connects."""
     # The other request may write different things at its own place in the test, and when it goes first.
     other_runs = [runs.alone(order.requests[1]), runs.serial(order.reversed())]
     other_writes = any(run.first.state or _own_writes(run) for run in other_runs)
@@ -38,9 +39,10 @@ def holds_of(runs: SerialRuns, order: Order) -> list[Hold]:
     holds = [Hold(point.fault, point.visit in inner_writes) for point in writes]
     for point in points:
         read = point.visit.interaction
-        if not point.visit.is_write and any(_may_see_write(read, run, runs.options) for run in other_runs):
+        if read.effect is RequestEffect.READ and any(_may_see_write(read, run, runs.options) for run in other_runs):
             holds.append(Hold(point.fault, read.is_uncommitted))
-    return holds
+    connects = [point for point in points if point.visit.interaction.site.opens_connection]
+    return holds + [Hold(point.fault, is_inside_transaction=False) for point in connects]
 
 
 def _inner_writes(writes: list[Visit]) -> list[Visit]:

@@ -5,22 +5,23 @@ guess, and could hide a lost update. So apart from new row numbers, a value is *
 differs between two such runs. A mask is a path, so one timestamp in a JSON document does not hide
 the rest of the document.
 
-A time that differs only by the delay between the two runs gets a weaker mask: it is still compared,
-within a tolerance. Otherwise a subscription of 30 days would equal one of 60 days.
+A masked value is still compared in part, as its `MaskKind` says. Otherwise a subscription of 30 days
+would equal one of 60 days, and a reference to one new row would equal a reference to another.
 """
 
+import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from decimal import Context
 from email.utils import parsedate_to_datetime
-from enum import Enum
+from enum import Enum, auto
 from fractions import Fraction
 from typing import Any, Final, NamedTuple
 
 from simharness.processes.shared.table_changes import State, TableChanges, TableRow
-from simharness.services.consistency.states import UNCHANGED, canonical_text, row_changes
+from simharness.services.consistency.states import UNCHANGED, IdsByTable, canonical_text, new_ids, row_changes
 
 _MAX_TIME_NOISE_SECONDS: Final = 90
 """A varied run is up to a minute late. A time that differs by more is random, such as a backoff with jitter."""
@@ -32,6 +33,7 @@ _UNITS_PER_SECOND: Final = (1, 10**3, 10**6)
 _NUMBERS: Final = Context(Emin=-400, Emax=400)
 """Refuses a token such as `1e99999999`, which would take `Fraction` minutes."""
 _ROUNDING_TOLERANCE: Final = Fraction(1, 10**6)
+_NUMBER: Final = re.compile(r"\d+")
 
 
 class PathStep(Enum):
@@ -49,12 +51,26 @@ ValuePath = tuple[str | PathStep, ...]
 """A table, a column, and the steps within its value."""
 
 
+class MaskKind(Enum):
+    """What is still compared of a masked value. A path that has several masks counts as `OTHER`."""
+
+    TIME = auto()
+    """Compared within a tolerance."""
+    ID = auto()
+    """The id of a row. A run may choose other new ids, but must use each in the same places (`renaming.py`)."""
+    TOKEN = auto()
+    """Random text. The same rule applies to its words."""
+    OTHER = auto()
+    """Like `TOKEN`, except that two values at this path may be equal by chance, as two JWTs from one second are."""
+
+
 class Mask(NamedTuple):
     """Excludes the new values at one path from exact comparison."""
 
     path: ValuePath
-    is_time: bool = False
-    """Whether the values are still compared as times. If a path has both kinds of mask, they are not."""
+    kind: MaskKind = MaskKind.OTHER
+    ids_of: str | None = None
+    """For `ID`: the table that assigns the ids, if it is known."""
 
     @property
     def name(self) -> tuple[str, str]:
@@ -80,19 +96,72 @@ Noise = Mask | RowSample
 """One fact that fault-free runs have shown."""
 
 
+class _Variation(NamedTuple):
+    """The values that two runs have at one path, and that differ. Their order is arbitrary."""
+
+    path: ValuePath
+    first: Sequence[Any] = ()
+    second: Sequence[Any] = ()
+    """Both are empty if only the keys of an object or the order of an array differ."""
+
+
 def learn_masks(first: State, second: State) -> Iterator[Noise]:
     """Yield the masks for two fault-free runs of the same requests."""
+    first_ids = new_ids(first)
+    second_ids = new_ids(second)
     for table, changes in first.items():
-        # SQLite's row numbers cannot be varied between runs, so they are masked by rule.
-        for column, owner in changes.row_numbers.items():
-            has_insert = any(not change.old for change in row_changes(first.get(owner, UNCHANGED)))
-            if has_insert:
-                yield Mask((table, column))
-        first_rows = _written_rows(changes)
-        second_rows = _written_rows(second.get(table, UNCHANGED))
-        if len(first_rows) == len(second_rows):
-            yield from _masks_of_fields((table,), first_rows, second_rows)
+        # The catalogue says which columns hold generated ids. They need not vary: those of SQLite never do.
+        declared = {
+            (table, column): Mask((table, column), MaskKind.ID, owner)
+            for column, owner in changes.row_numbers.items()
+            if owner in first_ids
+        }
+        yield from declared.values()
+        for variation in _variations(table, changes, second.get(table, UNCHANGED)):
+            if variation.path not in declared:
+                yield _mask_of(variation, first_ids, second_ids)
         yield from _row_samples(table, changes, second.get(table, UNCHANGED))
+
+
+def _mask_of(variation: _Variation, first_ids: IdsByTable, second_ids: IdsByTable) -> Mask:
+    path, first, second = variation
+    if _are_close_times(first, second):
+        return Mask(path, MaskKind.TIME)
+    # A varied run shifts each sequence by a different amount, so the values of a reference follow just one table.
+    match _tables_with_ids(map(str, first), map(str, second), first_ids, second_ids):
+        case [table]:
+            return Mask(path, MaskKind.ID, table)
+    if all(isinstance(value, str) for value in (*first, *second)):
+        return Mask(path, MaskKind.TOKEN)
+    return Mask(path)
+
+
+def learn_unshifted_ids(first: State, second: State, first_ids: IdsByTable, second_ids: IdsByTable) -> Iterator[Mask]:
+    """Yield a mask for each value that contains one of `first_ids` in one state, and one of `second_ids` in the other.
+
+    This finds the ids of SQLite in a response, although no run can shift them. A counter may have the
+    same values as an id, so the masks do not say which table the numbers belong to.
+    """
+    for table, changes in first.items():
+        for path, *values in _variations(table, changes, second.get(table, UNCHANGED)):
+            first_numbers, second_numbers = [_NUMBER.findall(canonical_text(each)) for each in values]
+            if _tables_with_ids(first_numbers, second_numbers, first_ids, second_ids):
+                yield Mask(path, MaskKind.ID)
+
+
+def _tables_with_ids(
+    first: Iterable[str], second: Iterable[str], first_ids: IdsByTable, second_ids: IdsByTable
+) -> list[str]:
+    """Return each table whose new ids include all the values in which two runs differ."""
+    first_counts = Counter(first)
+    second_counts = Counter(second)
+    only_first = set(first_counts - second_counts)
+    only_second = set(second_counts - first_counts)
+    if not (only_first and only_second):
+        return []
+    return [
+        table for table, ids in first_ids.items() if only_first <= ids and only_second <= second_ids.get(table, set())
+    ]
 
 
 def _row_samples(table: str, first: TableChanges, second: TableChanges) -> Iterator[RowSample]:
@@ -107,19 +176,21 @@ def _row_samples(table: str, first: TableChanges, second: TableChanges) -> Itera
                 yield RowSample((table, column), change.key, is_stable)
 
 
-def _written_rows(changes: TableChanges) -> list[TableRow]:
-    return [change.written for change in row_changes(changes)]
+def _variations(table: str, first: TableChanges, second: TableChanges) -> Iterator[_Variation]:
+    first_rows = [change.written for change in row_changes(first)]
+    second_rows = [change.written for change in row_changes(second)]
+    if len(first_rows) == len(second_rows):
+        yield from _variations_of_fields((table,), first_rows, second_rows)
 
 
-def _masks_of_fields(path: ValuePath, first: list[TableRow], second: list[TableRow]) -> Iterator[Mask]:
+def _variations_of_fields(path: ValuePath, first: list[TableRow], second: list[TableRow]) -> Iterator[_Variation]:
     for name in dict.fromkeys(name for fields in first for name in fields):
         first_values = [fields[name] for fields in first if fields.get(name) is not None]
         second_values = [fields[name] for fields in second if fields.get(name) is not None]
-        yield from _masks_of_values((*path, name), first_values, second_values)
+        yield from _variations_of_values((*path, name), first_values, second_values)
 
 
-def _masks_of_values(path: ValuePath, first: list[Any], second: list[Any]) -> Iterator[Mask]:
-    """Yield the masks for the values that two runs have at one path. Their order is arbitrary."""
+def _variations_of_values(path: ValuePath, first: list[Any], second: list[Any]) -> Iterator[_Variation]:
     if len(first) != len(second):
         return  # this is not noise in a value, and no mask would explain it
     if Counter(map(canonical_text, first)) == Counter(map(canonical_text, second)):
@@ -127,24 +198,24 @@ def _masks_of_values(path: ValuePath, first: list[Any], second: list[Any]) -> It
 
     values = [*first, *second]
     if all(isinstance(value, list) for value in values):
-        yield Mask((*path, PathStep.ORDER))  # items with noise may be sorted by it, such as by a random id
-        yield from _masks_of_values((*path, PathStep.ITEM), _flattened(first), _flattened(second))
+        yield _Variation((*path, PathStep.ORDER))  # items with noise may be sorted by it, such as by a random id
+        yield from _variations_of_values((*path, PathStep.ITEM), _flattened(first), _flattened(second))
     elif not all(isinstance(value, dict) for value in values):
-        yield Mask(path, is_time=_are_close_times(first, second))
+        yield _Variation(path, first, second)
     elif sorted(map(sorted, first)) == sorted(map(sorted, second)):  # the objects have the same keys
-        yield from _masks_of_fields(path, first, second)
+        yield from _variations_of_fields(path, first, second)
     else:
-        yield Mask((*path, PathStep.KEYS))
+        yield _Variation((*path, PathStep.KEYS))
         first_items = [list(value.values()) for value in first]
         second_items = [list(value.values()) for value in second]
-        yield from _masks_of_values(path, first_items, second_items)
+        yield from _variations_of_values(path, first_items, second_items)
 
 
 def _flattened(lists: list[list[Any]]) -> list[Any]:
     return [item for items in lists for item in items]
 
 
-def _are_close_times(first: list[Any], second: list[Any]) -> bool:
+def _are_close_times(first: Sequence[Any], second: Sequence[Any]) -> bool:
     first_times = [time for time in map(unix_seconds, first) if time is not None]
     second_times = [time for time in map(unix_seconds, second) if time is not None]
     if len(first_times) < len(first) or len(second_times) < len(second):

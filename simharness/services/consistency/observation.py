@@ -102,7 +102,7 @@ class Observation:
 
 
 def visits_in(records: Sequence[Record]) -> Iterator[Visit]:
-    """Yield the interactions of a script, without those that drivers make by themselves."""
+    """Yield the interactions of a script, without the requests that drivers send by themselves."""
     counts = Counter[Site]()
     began_ns = 0
     for record in records:
@@ -112,5 +112,5 @@ def visits_in(records: Sequence[Record]) -> Iterator[Visit]:
             began_ns = record.virtual_time_ns
         elif (interaction := interaction_of(record.event)) is not None:
             counts[interaction.site] += 1
-            if interaction.effect is not RequestEffect.ROUTINE:
+            if interaction.effect is not RequestEffect.ROUTINE or interaction.site.opens_connection:
                 yield Visit(interaction, counts[interaction.site], (record.virtual_time_ns - began_ns) // NS_PER_MS)

@@ -4,7 +4,7 @@ A *trial* is either a *race* of two requests, or one request that the client ret
 A *serial run* sends the same requests one at a time. The trial must leave the same *state* (the
 changed rows of each table) as some serial run. In a race, `answers.py` also checks the HTTP answers.
 
-A *subject* names a difference without its values, such as `orders.total`. Users can *accept* a
+A *subject* names a difference without the wrong values, such as `orders.total`. Users can *accept* a
 subject, so that it no longer fails the trial (`accepted_file.py`).
 """
 
@@ -20,7 +20,7 @@ from simharness.services.consistency.masks import Noise
 from simharness.services.consistency.observation import StateRead, UnhandledError
 from simharness.services.consistency.states import without_ignored
 from simharness.services.shared.consistency_script import HttpAnswer, is_success
-from simharness.simulator.process_formats.consistency import Inconsistency, SerialResult, TrialFault
+from simharness.simulator.process_formats.consistency import Inconsistency, RowDifference, SerialResult, TrialFault
 
 _MAX_ROWS: Final = 20
 """A finding lists this many rows for each serial order."""
@@ -57,13 +57,22 @@ class Verdict(NamedTuple):
     """The entries of `Oracle.accepted` that were needed."""
 
 
-class _StateSubject(NamedTuple):
-    """The two forms of the subject of a state difference. They are equal unless rows are extra or missing."""
+class Cell(NamedTuple):
+    """One value of a table, as a report shows it."""
 
+    table: str
+    column: str
+    text: str
+
+
+class _StateSubject(NamedTuple):
+    """The two forms of the subject of a state difference."""
+
+    table: str
     name: str
     """The form in signatures and in `RowDifference.subjects`, such as `extra rows in orders`."""
     exact: str
-    """The form that a user accepts, with the row count: `extra rows in orders (2)`."""
+    """The form that a user accepts. It says how many rows differ, and which: `extra rows in orders (2) where total = 5`."""
 
 
 @dataclass(kw_only=True)
@@ -89,6 +98,8 @@ class Oracle:
     """Must include a state after all requests in `names`, since only that fits every combination of answers."""
     masks: dict[Noise, None] = field(default_factory=dict)
     """An ordered set that says which values vary between serial runs, such as ids and times."""
+    stable_cells: set[Cell] = field(default_factory=set)
+    """The values that do not depend on the seed. Only those can name a row in a file of accepted findings."""
     answers: SerialAnswers | None = None
     """None unless the trial is a race."""
 
@@ -100,14 +111,14 @@ class Oracle:
     serves_retries: bool = False
     """Whether a repeat of the only request gets an answer below 500 without a fault. Then the last retry must get one too."""
 
-    def compared_state(self, read: StateRead, order: Sequence[int]) -> State:
-        """Return the state of a read, with the compared responses. `order` has the index of each answered request."""
+    def with_responses(self, state: State, answers: Mapping[int, HttpAnswer]) -> State:
+        """Return a state with the bodies that are compared. `answers` is keyed by the index of the request."""
         rows_by_table: dict[str, list[dict[str, object]]] = {}
-        for index, answer in zip(order, read.answers, strict=False):
+        for index, answer in answers.items():
             if index in self.response_tables and is_success(answer.status):
                 rows_by_table.setdefault(self.response_tables[index], []).append(response_row(answer))
         responses = {table: TableChanges(added=rows) for table, rows in rows_by_table.items()}
-        return read.state | without_ignored(responses, self.ignore)
+        return state | without_ignored(responses, self.ignore)
 
     def judge(self, read: StateRead, *, explained_failures: int = 0) -> Verdict:
         """Compare one read of a trial with the serial runs.
@@ -119,7 +130,7 @@ class Oracle:
         closest = results[0]
         answer_differences = self.answers.differences(read.answers, explained_failures) if self.answers else []
 
-        exact_subjects = [subject.exact for subject in _subjects_of(closest)]
+        exact_subjects = [subject.exact for subject in self._subjects_of(closest)]
         exact_subjects += [difference.subject for difference in answer_differences]
         accepted = [subject for subject in exact_subjects if subject in self.accepted]
         unaccepted = [subject for subject in exact_subjects if subject not in self.accepted]
@@ -128,8 +139,12 @@ class Oracle:
 
         wrong_state = self._unaccepted_subjects(closest)
         wrong_answers = [difference for difference in answer_differences if difference.subject in unaccepted]
-        # A wrong state says more than the answers, and usually has the same cause.
-        summary = ", ".join(subject.name for subject in wrong_state) if wrong_state else wrong_answers[0].subject
+        # Tables say more than statuses, and statuses more than bodies. All usually have the same cause.
+        if wrong_answers and not self._in_tables(wrong_state):
+            summary = wrong_answers[0].subject
+            wrong_state = []
+        else:
+            summary = ", ".join(dict.fromkeys(subject.name for subject in self._in_tables(wrong_state) or wrong_state))
         inconsistency = Inconsistency(
             requests=self.names,
             statuses=read.statuses,
@@ -144,13 +159,29 @@ class Oracle:
 
     def _compare_states(self, read: StateRead) -> list[SerialResult]:
         """Compare a read with each state that its answers allow, and put the closest match first."""
-        state = self.compared_state(read, range(len(self.names)))
         results = []
         for allowed in self._allowed_by_answers(read):
+            # Only the bodies of two successes are comparable. `SerialAnswers` judges the statuses.
+            serial_answers = {
+                index: answer
+                for index, answer in zip(allowed.order, allowed.answers, strict=False)
+                if is_success(answer.status) and is_success(read.answers[index].status)
+            }
+            actual = self.with_responses(read.state, {index: read.answers[index] for index in serial_answers})
+            expected = self.with_responses(allowed.state, serial_answers)
             tolerance_seconds = _TIME_TOLERANCE_SECONDS + max(read.after_ms, allowed.after_ms) // 1_000
-            rows = differences(state, allowed.state, self.masks, tolerance_seconds)
+            rows = differences(actual, expected, self.masks, tolerance_seconds)
             results.append(SerialResult(order=list(allowed.order), rows=rows))
-        return sorted(results, key=lambda result: (len(self._unaccepted_subjects(result)), len(result.rows)))
+        return sorted(results, key=self._distance)
+
+    def _distance(self, result: SerialResult) -> tuple[int, int, int]:
+        """Return a sort key that counts the differences in tables before those in bodies."""
+        subjects = self._unaccepted_subjects(result)
+        names = {subject.name for subject in subjects}
+        return len({subject.name for subject in self._in_tables(subjects)}), len(names), len(result.rows)
+
+    def _in_tables(self, subjects: Sequence[_StateSubject]) -> list[_StateSubject]:
+        return [subject for subject in subjects if subject.table not in self.response_tables.values()]
 
     def _allowed_by_answers(self, read: StateRead) -> list[Allowed]:
         """Return the serial results that a client can expect after these answers."""
@@ -177,7 +208,30 @@ class Oracle:
         return list(by_order.values())
 
     def _unaccepted_subjects(self, result: SerialResult) -> list[_StateSubject]:
-        return [subject for subject in _subjects_of(result) if subject.exact not in self.accepted]
+        return [subject for subject in self._subjects_of(result) if subject.exact not in self.accepted]
+
+    def _subjects_of(self, result: SerialResult) -> list[_StateSubject]:
+        """Return the distinct subjects of the differing rows."""
+        row_counts = Counter[tuple[str, str, str]]()
+        for row in result.rows:
+            actual_count, expected_count = row.counts
+            is_extra_or_missing = row.actual is None or row.expected is None
+            for name in row.subjects:
+                row_counts[row.table, name, self._where(row)] += (
+                    abs(actual_count - expected_count) if is_extra_or_missing else 1
+                )
+        return [
+            _StateSubject(table, name, f"{name} ({count}){where}" if count > 1 else f"{name}{where}")
+            for (table, name, where), count in row_counts.items()
+        ]
+
+    def _where(self, row: RowDifference) -> str:
+        """Say which row differs: by its primary key if no seed changes that, and otherwise by all such values."""
+        stable = {name: text for name, text in row.unmasked.items() if Cell(row.table, name, text) in self.stable_cells}
+        if row.key and row.key.keys() <= stable.keys():
+            stable = row.key
+        conditions = [f"{name} = {text}" for name, text in sorted(stable.items())]
+        return f" where {' and '.join(conditions)}" if conditions else ""
 
 
 def _fits_race(order: tuple[int, ...], statuses: Sequence[int]) -> bool:
@@ -194,15 +248,3 @@ def _fits_attempts(order: tuple[int, ...], statuses: Sequence[int]) -> bool:
     if effect_count == 0:
         return not is_success(statuses[0])
     return effect_count == 1
-
-
-def _subjects_of(result: SerialResult) -> list[_StateSubject]:
-    """Return the distinct subjects of the differing rows."""
-    row_counts = Counter[str]()
-    for row in result.rows:
-        if row.actual is None or row.expected is None:  # a missing or extra row
-            (name,) = row.subjects
-            actual_count, expected_count = row.counts
-            row_counts[name] += abs(actual_count - expected_count)
-    names = dict.fromkeys(name for row in result.rows for name in row.subjects)
-    return [_StateSubject(name, f"{name} ({row_counts[name]})" if name in row_counts else name) for name in names]

@@ -9,15 +9,28 @@ both has settled (`last`). If the requests have no background work, `first` is a
 Otherwise it is final only in a run with `Pacing.SETTLED`.
 """
 
+from collections.abc import Iterator
+
 from simharness.processes.protocols import http
-from simharness.services.consistency.answers import SerialAnswers, response_table
+from simharness.processes.shared.table_changes import State
+from simharness.services.consistency.answers import SerialAnswers, has_json_body, response_table, whole_body_mask
+from simharness.services.consistency.compared_form import shown_columns
 from simharness.services.consistency.differences import unstable_tables
 from simharness.services.consistency.fault_points import has_background_work
-from simharness.services.consistency.masks import Noise, adds_up, increase, learn_masks
-from simharness.services.consistency.observation import Observation
-from simharness.services.consistency.oracle import Allowed, Oracle
+from simharness.services.consistency.masks import (
+    Mask,
+    MaskKind,
+    Noise,
+    adds_up,
+    increase,
+    learn_masks,
+    learn_unshifted_ids,
+)
+from simharness.services.consistency.observation import Observation, StateRead
+from simharness.services.consistency.oracle import Allowed, Cell, Oracle
 from simharness.services.consistency.order import Order, Variation
 from simharness.services.consistency.serial_runs import SerialRuns
+from simharness.services.consistency.states import new_ids
 from simharness.services.shared.consistency_script import (
     CHECK,
     RETRY_PAUSES,
@@ -40,39 +53,58 @@ def oracle_of(runs: SerialRuns, trial: ConsistencyTrial) -> Oracle:
         accepted=trial.accepted_differences,
         accepted_errors=trial.accepted_errors,
     )
+    order = Order.of_trial(trial)
     for position in trial.requests:
-        oracle.masks.update(masks_of(runs, position))
+        _refuse_unrepeatable_request(runs, position)
     if trial.is_race:
-        _add_serial_orders(oracle, runs, Order.of_trial(trial))
+        oracle.response_tables = {
+            index: response_table(name)
+            for index, name in enumerate(oracle.names)
+            if not why_body_is_not_compared(runs, order, index)
+        }
+        _add_serial_orders(oracle, runs, order)
     else:
         _add_retries(oracle, runs, trial.requests[0])
+    for index, position in enumerate(trial.requests):
+        _learn_masks(oracle, runs, Order.of(position), (index,), Variation.OTHER_SEED)
+        _relax_tokens_of_the_clock(oracle, runs, position, index)
+    for index in oracle.response_tables:
+        position = trial.requests[index]
+        _mask_unshifted_ids(oracle, runs, order if index == 0 else order.reversed(), index)
+        _mask_unshifted_ids(oracle, runs, Order.of(position, position), index)  # the other request may get it refused
     oracle.allowed.append(Allowed(order=(), state={}))  # no request has taken effect
     return oracle
 
 
 def _add_serial_orders(oracle: Oracle, runs: SerialRuns, order: Order) -> None:
     """Allow the outcomes of a race: both requests in either order, or only one of them."""
-    # Set this first, because `compared_state` uses it.
-    oracle.response_tables = {
-        index: response_table(runs.names[position])
-        for index, position in enumerate(order.requests)
-        if only_reads(runs, position) and not changes_state_later(runs, order)
-    }
     for indexes, serial_order in (((0, 1), order), ((1, 0), order.reversed())):
         run = runs.serial(serial_order)
         settled = _settled_run(runs, serial_order)
         for read in (run.last, settled.last, settled.first):
-            sent = indexes[: len(read.answers)]
-            allowed = Allowed(sent, oracle.compared_state(read, sent), read.after_ms, read.answers)
+            allowed = Allowed(indexes[: len(read.answers)], read.state, read.after_ms, read.answers)
             if allowed not in oracle.allowed:
                 oracle.allowed.append(allowed)
         oracle.errors += [*run.errors, *settled.errors]
 
-        varied = runs.serial(serial_order, Variation.OTHER_SEED)
-        if varied.last.statuses != run.last.statuses:
-            varied = runs.serial(serial_order, Variation.LATER)
-        _learn_masks(oracle, runs, serial_order, indexes, varied)
-    oracle.answers = _serial_answers(runs, order)._replace(readers=tuple(oracle.response_tables))
+        is_repeatable = runs.serial(serial_order, Variation.OTHER_SEED).last.statuses == run.last.statuses
+        _learn_masks(oracle, runs, serial_order, indexes, Variation.OTHER_SEED if is_repeatable else Variation.LATER)
+    readers = [index for index in oracle.response_tables if _only_reads(runs, order.requests[index])]
+    oracle.answers = _serial_answers(runs, order)._replace(readers=readers)
+
+
+def why_body_is_not_compared(runs: SerialRuns, order: Order, index: int) -> str:
+    """Return why a race does not compare the body of the response to one of its requests, or "" if it does."""
+    orders = (order, order.reversed())
+    if any(runs.serial(each).first.state != _settled_run(runs, each).first.state for each in orders):
+        return "during background work"  # the request may rightly see a job that is half done
+    if _only_reads(runs, order.requests[index]):
+        return ""
+    # The page after a form shows much more than the result of the write.
+    answers = (runs.serial(order).last.answers[index], runs.serial(order.reversed()).last.answers[1 - index])
+    if any(answer.body and is_success(answer.status) and not has_json_body(answer) for answer in answers):
+        return "not JSON, or too long"
+    return ""
 
 
 def _serial_answers(runs: SerialRuns, order: Order) -> SerialAnswers:
@@ -94,15 +126,6 @@ def _settled_run(runs: SerialRuns, order: Order) -> Observation:
     return runs.serial(order, pacing=Pacing.SETTLED if has_background_work(runs, order) else Pacing.BACK_TO_BACK)
 
 
-def changes_state_later(runs: SerialRuns, order: Order) -> bool:
-    """Tell whether the state still changes after the answer to one of two requests.
-
-    A reader may then rightly see a job that is half done, so its response is not compared.
-    """
-    orders = (order, order.reversed())
-    return any(runs.serial(each).first.state != _settled_run(runs, each).first.state for each in orders)
-
-
 def _add_retries(oracle: Oracle, runs: SerialRuns, position: int) -> None:
     """Allow the outcomes of a request under a fault: it runs once, or again for each retry."""
     twice = Order.of(position, position)
@@ -118,41 +141,87 @@ def _add_retries(oracle: Oracle, runs: SerialRuns, position: int) -> None:
         oracle.allowed.append(Allowed((0,) * len(run.last.answers), run.last.state, run.last.after_ms))
         oracle.errors += run.errors
     for variation in (Variation.OTHER_SEED, Variation.LATER):  # a retry may come a minute later
-        _learn_masks(oracle, runs, twice, (0, 0), runs.serial(twice, variation))
+        _learn_masks(oracle, runs, twice, (0, 0), variation)
     oracle.serves_retries = not is_failure(statuses[-1])
 
 
-def _learn_masks(oracle: Oracle, runs: SerialRuns, order: Order, indexes: tuple[int, int], varied: Observation) -> None:
+def _learn_masks(
+    oracle: Oracle, runs: SerialRuns, order: Order, indexes: tuple[int, ...], variation: Variation
+) -> None:
     """Mask the values that differ between the serial run of `order` and a variation of it, except for counters."""
-    run = runs.serial(order)
-    if run.last.statuses != varied.last.statuses:
-        return  # the runs have done different things, so their differences are not noise
-    reads = [(run.last, varied.last)]
-    if not has_background_work(runs, order):
-        reads.append((run.first, varied.first))
-    for read, varied_read in reads:
-        states = oracle.compared_state(read, indexes), oracle.compared_state(varied_read, indexes)
-        for mask in learn_masks(*states):
+    for state, varied_state in _varied_states(oracle, runs, order, indexes, variation):
+        masks = list(learn_masks(state, varied_state))
+        for mask in masks:
             if not any(_is_counter(runs, position, mask) for position in order.requests):
                 oracle.masks[mask] = None
+        for table in unstable_tables(state, varied_state, masks):
+            if table in oracle.response_tables.values():  # such as a list of random length
+                oracle.masks[whole_body_mask(table)] = None
+        if variation is Variation.OTHER_SEED:
+            oracle.stable_cells |= _cells(state) & _cells(varied_state)
 
 
-def only_reads(runs: SerialRuns, position: int) -> bool:
+def _varied_states(
+    oracle: Oracle, runs: SerialRuns, order: Order, indexes: tuple[int, ...], variation: Variation
+) -> Iterator[tuple[State, State]]:
+    """Yield each final state of a serial run beside that of a variation, both with their responses."""
+
+    def state_of(read: StateRead) -> State:
+        return oracle.with_responses(read.state, dict(zip(indexes, read.answers, strict=False)))
+
+    run = runs.serial(order)
+    varied = runs.serial(order, variation)
+    if len(order.requests) == 1:
+        yield state_of(run.first), state_of(varied.first)
+    elif run.last.statuses == varied.last.statuses:  # otherwise the runs have done different things, which is not noise
+        yield state_of(run.last), state_of(varied.last)
+        if not has_background_work(runs, order):
+            yield state_of(run.first), state_of(varied.first)
+
+
+def _cells(state: State) -> set[Cell]:
+    rows = [(table, row) for table, changes in state.items() for row in (*changes.added, *changes.removed)]
+    return {Cell(table, column, text) for table, row in rows for column, text in shown_columns(row).items()}
+
+
+def _relax_tokens_of_the_clock(oracle: Oracle, runs: SerialRuns, position: int, index: int) -> None:
+    """Find the tokens that change with the time alone. Two of those may be equal, as two JWTs from one second are."""
+    tokens = [mask for mask in oracle.masks if isinstance(mask, Mask) and mask.kind is MaskKind.TOKEN]
+    if not tokens:
+        return  # this saves a run
+    for states in _varied_states(oracle, runs, Order.of(position, position), (index, index), Variation.LATER):
+        for mask in learn_masks(*states):
+            if mask in tokens:
+                oracle.masks[Mask(mask.path, MaskKind.OTHER)] = None
+
+
+def _mask_unshifted_ids(oracle: Oracle, runs: SerialRuns, order: Order, index: int) -> None:
+    """Mask the ids of SQLite in the response to the first request of `order`. They differ only when it goes second."""
+    leading = runs.serial(order)
+    following = runs.serial(order.reversed())
+    varied_ids = new_ids(runs.serial(order, Variation.OTHER_SEED).first.state)
+    leading_ids = {table: ids for table, ids in new_ids(leading.first.state).items() if ids == varied_ids.get(table)}
+    earlier_ids = new_ids(following.first.state)
+    following_ids = {table: ids - earlier_ids.get(table, set()) for table, ids in new_ids(following.last.state).items()}
+    responses = [oracle.with_responses({}, {index: answer}) for answer in (leading.first_answer, following.last_answer)]
+    masked_paths = {mask.path for mask in oracle.masks}
+    for mask in learn_unshifted_ids(responses[0], responses[1], leading_ids, following_ids):
+        if mask.path not in masked_paths:
+            oracle.masks[mask] = None
+
+
+def _only_reads(runs: SerialRuns, position: int) -> bool:
     """Tell whether a request succeeds without changing the state. Its response is then its only result."""
     read = runs.alone(position).first
     return is_success(read.statuses[0]) and not read.state
 
 
-def masks_of(runs: SerialRuns, position: int) -> dict[Noise, None]:
-    """Return the masks that one request needs.
-
-    Raises:
-        ArgumentError: If the request has no repeatable effect even by itself, so that no trial can be judged.
-    """
+def _refuse_unrepeatable_request(runs: SerialRuns, position: int) -> None:
+    """Raise `ArgumentError` if a request has no repeatable effect even by itself, so that no trial can be judged."""
     alone = runs.alone(position)
     state = alone.first.state
     varied_state = runs.serial(Order.of(position), Variation.OTHER_SEED).first.state
-    masks = dict.fromkeys(learn_masks(state, varied_state))
+    masks = list(learn_masks(state, varied_state))
     if tables := unstable_tables(state, alone.last.state, masks):
         rule = (
             f"{', '.join(tables)} still changes more than {runs.options.settle_ms // 1_000} s after a request. "
@@ -164,7 +233,6 @@ def masks_of(runs: SerialRuns, position: int) -> dict[Noise, None]:
             f"two runs without faults or concurrency differ in the rows of {', '.join(tables)}. Add `ignore={tables}`"
         )
         raise ArgumentError(CHECK, rule)
-    return {mask: None for mask in masks if not _is_counter(runs, position, mask)}
 
 
 def _is_counter(runs: SerialRuns, position: int, mask: Noise) -> bool:

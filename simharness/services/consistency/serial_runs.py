@@ -178,7 +178,8 @@ class SerialRuns:
             shifts_sequences=is_reseeded,
         )
         prelude = [requests[position] for position in order.prelude]
-        return TrialConductor(script=script, prelude=prelude, cut_at=message_numbers[order.start])
+        cut_at = message_numbers[order.start]
+        return TrialConductor(script=script, prelude=prelude, cut_at=cut_at, service_by_peer=self.service_by_peer)
 
     def _balanced(self, request: HttpRequest, turn: int) -> HttpRequest:
         """Spread requests over the replicas, unless they name one. A lock in one process must not pass for a fix."""

@@ -13,6 +13,10 @@ from simharness.processes.shared.table_changes import State, TableChanges, Table
 UNCHANGED: Final = TableChanges()
 """The changes of a table that a state does not list."""
 
+_CANONICAL: Final = json.JSONEncoder(sort_keys=True, ensure_ascii=False)
+IdsByTable = dict[str, set[str]]
+"""The ids are decimal strings, because JSON may have them in either form."""
+
 
 class RowChange(NamedTuple):
     """An inserted or updated row."""
@@ -31,7 +35,7 @@ class RowChange(NamedTuple):
 
 def canonical_text(value: object) -> str:
     """Return JSON that is equal for equal values. Unlike `==`, it tells 1 from True."""
-    return json.dumps(value, sort_keys=True, ensure_ascii=False)
+    return _CANONICAL.encode(value)
 
 
 def row_changes(changes: TableChanges) -> Iterator[RowChange]:
@@ -43,6 +47,20 @@ def row_changes(changes: TableChanges) -> Iterator[RowChange]:
     old_rows = {key_of(row): row for row in changes.removed} if changes.key else {}
     for row in changes.added:
         yield RowChange(row, old_rows.get(key_of(row), {}), key_of(row))
+
+
+def new_ids(state: State) -> IdsByTable:
+    """Return the integer keys of the inserted rows. A key that refers to another table is not a new id."""
+    ids: IdsByTable = {}
+    for table, changes in state.items():
+        if len(changes.key) != 1:
+            continue
+        (column,) = changes.key
+        keys = [change.new.get(column) for change in row_changes(changes) if not change.old]
+        numbers = {str(key) for key in keys if isinstance(key, int)}
+        if numbers and changes.row_numbers.get(column, table) == table:
+            ids[table] = numbers
+    return ids
 
 
 def without_ignored(state: State, ignore: Sequence[str]) -> State:

@@ -3,77 +3,158 @@
 A *trial* is either a *race* of two requests, or one request under a fault. A *hold* pauses one request
 of a race, so that the other can overtake it. A request's *position* in the test counts from 1.
 
-The list grows while the search runs, so that the first trial starts early, and so that workers share
-the serial runs:
+Choosing holds and faults needs *serial runs*, which send the requests one at a time, and each costs as
+much as a trial. So the list is not made in advance. Instead, each finished trial lists its children.
+For a test that sends the requests A, B and C, the tree of C is:
 
-1. `first_trials` lists one trial for each request: the request is sent twice at once. Most known
-   bugs show in that trial.
-2. After that trial, the request gets its faults (`listed_faults.py`), and a race with each earlier request.
-3. After a race in which both requests start at once, the pair gets its holds (`listed_holds.py`).
+    C twice, at the same time              listed by `first_trials`; the others by `after_trial`
+      C twice, with a hold                   one for each hold (`listed_holds.py`)
+      C under a fault                        one for each fault (`listed_faults.py`)
+        C under a further fault                if the first fault was a lost reply
+      B with C, at the same time
+        B with C, with a hold
+      A with C, at the same time
+        A with C, with a hold
+        A with C, after B                      only if C depends on B
+          A with C, after B, with a hold
 
-Holds inside a transaction rarely find more than those at its boundaries, so they form a second pass.
+With `races=False`, the root sends C once without a fault. `trial_queue.py` decides the order of the trials.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 from simharness.processes.protocols import http
 from simharness.search.coverage.trial_list import CheckFindings, ListedTrial
-from simharness.services.consistency.answers import answer_text
+from simharness.services.consistency.answers import answer_text, response_table, whole_body_mask
 from simharness.services.consistency.fault_points import compared_writes
-from simharness.services.consistency.gaps import busy_services, gaps_of_request, gaps_of_test, has_effect
-from simharness.services.consistency.listed_faults import faults_after_lost_reply, first_faults
+from simharness.services.consistency.gaps import gaps_of_test
+from simharness.services.consistency.listed_faults import first_faults, further_faults
 from simharness.services.consistency.listed_holds import holds_of
 from simharness.services.consistency.masks import Mask
 from simharness.services.consistency.observation import Visit
 from simharness.services.consistency.order import Order
-from simharness.services.consistency.serial_results import changes_state_later, only_reads, oracle_of
+from simharness.services.consistency.request_findings import add_request_findings
+from simharness.services.consistency.serial_results import oracle_of, why_body_is_not_compared
 from simharness.services.consistency.serial_runs import SerialRuns
-from simharness.services.consistency.trials import can_overlap
 from simharness.services.shared.consistency_script import is_success
 from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
 
+_AT_THE_SAME_TIME: Final = "at the same time"
+
 
 def first_trials(runs: SerialRuns) -> CheckFindings:
-    """List the first trial of each request of the baseline."""
-    options = runs.options
+    """List the root of each request's tree. Most known bugs show when one request is sent twice."""
     findings = CheckFindings(
-        ignored=options.ignore,
+        ignored=runs.options.ignore,
         gaps=list(gaps_of_test(runs)),
         services=list(dict.fromkeys(runs.service_by_peer.values())),
     )
     # A short search should begin with the requests that probably write.
     positions = sorted(runs.requests, key=lambda position: http.is_safe(runs.requests[position].method))
     for position in positions:
-        if options.races:
-            findings.trials.append(_listed(runs, Order.of(position, position), "at the same time"))
+        if runs.options.races:
+            findings.trials.append(_listed(runs, Order.of(position, position), _AT_THE_SAME_TIME))
         else:
             findings.trials.append(_listed(runs, Order.of(position), "without a fault"))
     return findings
 
 
 def after_trial(runs: SerialRuns, trial: ConsistencyTrial, visits: Sequence[Visit]) -> CheckFindings:
-    """Return what a finished trial adds to the summary, and the trials that follow from it. `visits` are the trial's own."""
-    findings = CheckFindings(masks=[mask.name for mask in oracle_of(runs, trial).masks if isinstance(mask, Mask)])
+    """Return the children of a finished trial, and what the trial adds to the summary of the check.
+
+    `visits` are the statements, messages and file changes that have occurred in the trial.
+    """
     order = Order.of_trial(trial)
+    masks = [mask for mask in oracle_of(runs, trial).masks if isinstance(mask, Mask)]
+    findings = CheckFindings(masks=[mask.name for mask in masks])
     if trial.fault is not None:
-        if trial.fault.kind == "lose_reply":
-            faults = faults_after_lost_reply(runs, order.start, trial.fault, visits)
-            findings.trials += [_listed(runs, order, str(fault), fault) for fault in faults]
+        faults = further_faults(runs, order.start, trial.fault, visits)
+        findings.trials += [_listed(runs, order, str(fault), fault) for fault in faults]
         return findings
 
-    is_first_trial_of_request = len(set(order.requests)) == 1
-    if is_first_trial_of_request:
-        _add_request(findings, runs, order.start)
-    # `_add_request` fills in `overlaps`. For two different requests it is empty, so `all` is true.
-    if trial.is_race and all(findings.overlaps.values()) and _any_writes(runs, order.requests):
-        _add_pair(findings, runs, order)
+    is_root = len(set(order.requests)) == 1
+    if is_root:
+        add_request_findings(findings, runs, order.start)
+    # Races on a server with one thread could not fail. The check is then vacuous, and says so.
+    has_races = trial.is_race and all(findings.overlaps.values())
+    if is_root and has_races:
+        findings.trials += _races_with_earlier_requests(runs, order.start)
+    if is_root and runs.options.faults and _writes(runs, order.start):
+        faults = first_faults(runs, order.start)
+        findings.trials += [_listed(runs, Order.of(order.start), str(fault), fault) for fault in faults]
+    if has_races and any(_writes(runs, position) for position in order.requests):
+        findings.trials += _races_with_holds(runs, order)
+        findings.uncompared_bodies += _uncompared_bodies(runs, order, masks)
+        _add_dependent_race(findings, runs, order)
     return findings
 
 
-def check_all_requests(findings: CheckFindings, runs: SerialRuns) -> None:
-    """Record what each request does. A resumed search needs this for its verdict, since it skips some first trials."""
-    for position in runs.requests:
-        _check_request(findings, runs, position)
+def _races_with_earlier_requests(runs: SerialRuns, position: int) -> Iterator[ListedTrial]:
+    for earlier in range(1, position):
+        if _writes(runs, earlier) or _writes(runs, position):
+            yield _listed(runs, Order.of(earlier, position), _AT_THE_SAME_TIME)
+
+
+def _races_with_holds(runs: SerialRuns, order: Order) -> Iterator[ListedTrial]:
+    """Yield the trials that hold either request. A trial always holds the request that it sends first."""
+    is_one_request = order == order.reversed()
+    for sent in [order] if is_one_request else [order, order.reversed()]:
+        held_name = runs.names[sent.requests[0]]
+        for fault, is_inside_transaction in holds_of(runs, sent):
+            description = str(fault) if is_one_request else f"in {held_name}, {fault}"
+            # A hold inside a transaction rarely finds more than the holds at its start and its commit.
+            yield _listed(runs, sent, description, fault, is_second_pass=is_inside_transaction)
+
+
+def _uncompared_bodies(runs: SerialRuns, order: Order, masks: Sequence[Mask]) -> Iterator[str]:
+    """Name each request of a race whose response body is not compared, with the reason."""
+    masked_paths = {mask.path for mask in masks}
+    for index, position in enumerate(order.requests):
+        name = runs.names[position]
+        if reason := why_body_is_not_compared(runs, order, index):
+            yield f"{name} ({reason})"
+        elif whole_body_mask(response_table(name)).path in masked_paths:
+            yield f"{name} (differs in every run)"
+
+
+def _add_dependent_race(findings: CheckFindings, runs: SerialRuns, order: Order) -> None:
+    """If the later request depends on the requests between the two, race the pair again after those.
+
+    In "order, pay, order, pay", the second payment is refused without the second order. So the race of
+    the two payments tests nothing, unless that order is sent first, as a *prelude*.
+    """
+    earlier, later = order.requests
+    has_requests_between = earlier + 1 < later
+    if not has_requests_between or _later_acts_as_in_test(runs, order):
+        return
+    if not order.prelude:
+        findings.trials.append(_listed(runs, Order.of(earlier, later, has_prelude=True), _AT_THE_SAME_TIME))
+        return
+
+    # The prelude runs without the earlier request, and may have failed for that reason.
+    succeeds_in_test = is_success(runs.alone(later).first_answer.status)
+    succeeds_as_second = is_success(runs.serial(order).last_answer.status)
+    succeeds_as_first = is_success(runs.serial(order.reversed()).first_answer.status)
+    if succeeds_in_test and not (succeeds_as_second or succeeds_as_first):
+        findings.gaps.append(f"{runs.trial(order).title}, which needs a request between them that needs the first")
+
+
+def _later_acts_as_in_test(runs: SerialRuns, order: Order) -> bool:
+    """Tell whether the later request of a pair gets the same answer, and changes the same tables, as in the test."""
+    _, later = order.requests
+    in_test = runs.alone(later)
+    in_pair = runs.serial(order)
+    has_same_answer = answer_text(in_pair.last_answer) == answer_text(in_test.first_answer)
+    before = in_pair.first.state
+    after = in_pair.last.state
+    return has_same_answer and all(before.get(table) != after.get(table) for table in in_test.first.state)
+
+
+def _writes(runs: SerialRuns, position: int) -> bool:
+    """Tell whether a request writes anything, even if no table ends up different."""
+    run = runs.alone(position)
+    return bool(run.first.state or compared_writes(run, runs.options))
 
 
 def _listed(
@@ -82,93 +163,3 @@ def _listed(
     if order.prelude:
         description += ", after the requests between them"
     return ListedTrial(runs.trial(order, fault), description, is_second_pass)
-
-
-def _any_writes(runs: SerialRuns, positions: Sequence[int]) -> bool:
-    """Tell whether one of some requests writes anything, even if no table ends up different."""
-    alone = [runs.alone(position) for position in positions]
-    return any(run.first.state or compared_writes(run, runs.options) for run in alone)
-
-
-# --- one request -----------------------------------------------------------------------------------------------------
-
-
-def _check_request(findings: CheckFindings, runs: SerialRuns, position: int) -> None:
-    """Record what a request does alone, and whether its server can overlap it with another."""
-    alone = runs.alone(position)
-    findings.matched += dict.fromkeys(alone.ignored)
-    findings.gaps += gaps_of_request(runs, position)
-    findings.busy_services += busy_services(runs, position)
-    changes_state = is_success(alone.first_answer.status) and bool(alone.first.state)
-    findings.changes_state |= changes_state
-    if not has_effect(runs, position):
-        findings.without_effect.append(f"{runs.names[position]}, which answered {answer_text(alone.first_answer)},")
-
-    if runs.options.races and changes_state:
-        server = runs.service_by_peer[runs.requests[position].peer]
-        findings.overlaps[server] = findings.overlaps.get(server) or _server_overlaps(runs, position)
-
-
-def _add_request(findings: CheckFindings, runs: SerialRuns, position: int) -> None:
-    """Record what a request does, and list its faults and its races with the earlier requests."""
-    options = runs.options
-    _check_request(findings, runs, position)
-    if options.races and all(findings.overlaps.values()):
-        for earlier in range(1, position):
-            if _any_writes(runs, (earlier, position)):
-                findings.trials.append(_listed(runs, Order.of(earlier, position), "at the same time"))
-    if options.faults and _any_writes(runs, (position,)):
-        findings.trials += [
-            _listed(runs, Order.of(position), str(fault), fault) for fault in first_faults(runs, position)
-        ]
-
-
-def _server_overlaps(runs: SerialRuns, position: int) -> bool:
-    """Tell whether a request's server handles two requests at once. The probe of an earlier request may have shown it."""
-
-    def server_of(other: int) -> tuple[str, int]:
-        return runs.service_by_peer[runs.requests[other].peer], runs.requests[other].port
-
-    same_server = (other for other in range(1, position + 1) if server_of(other) == server_of(position))
-    return any(runs.alone(other).first.state and can_overlap(runs, other) for other in same_server)
-
-
-# --- a pair of requests ----------------------------------------------------------------------------------------------
-
-
-def _add_pair(findings: CheckFindings, runs: SerialRuns, order: Order) -> None:
-    """List the holds of a pair. If the later request needs the requests between them, list that race too."""
-    earlier, later = order.requests
-    for held_first in dict.fromkeys((order, order.reversed())):
-        prefix = "" if earlier == later else f"in {runs.names[held_first.requests[0]]}, "
-        for fault, is_inside_transaction in holds_of(runs, held_first):
-            listed = _listed(runs, held_first, f"{prefix}{fault}", fault, is_second_pass=is_inside_transaction)
-            findings.trials.append(listed)
-    for position in order.requests:
-        if only_reads(runs, position) and changes_state_later(runs, order):
-            findings.gaps.append(f"the response to {runs.names[position]} during background work")
-
-    has_requests_between = earlier + 1 < later
-    if not has_requests_between or _acts_as_in_test(runs, order):
-        return
-    if not order.prelude:
-        findings.trials.append(_listed(runs, Order.of(earlier, later, has_prelude=True), "at the same time"))
-    elif not _succeeds_in_some_order(runs, order) and is_success(runs.alone(later).first_answer.status):
-        findings.gaps.append(f"{runs.trial(order).title}, which needs a request between them that needs the first")
-
-
-def _acts_as_in_test(runs: SerialRuns, order: Order) -> bool:
-    """Tell whether the second request of an order gets the answer, and has the kind of effect, that it has in the test."""
-    in_test = runs.alone(order.requests[1])
-    run = runs.serial(order)
-    if answer_text(run.last.answers[1]) != answer_text(in_test.first_answer):
-        return False
-    changed_tables = [table for table, changes in run.last.state.items() if changes != run.first.state.get(table)]
-    changed_tables += [table for table in run.first.state if table not in run.last.state]
-    return all(table in changed_tables for table in in_test.first.state)
-
-
-def _succeeds_in_some_order(runs: SerialRuns, order: Order) -> bool:
-    as_follower = runs.serial(order).last.statuses[1]
-    as_leader = runs.serial(order.reversed()).last.statuses[0]
-    return is_success(as_follower) or is_success(as_leader)

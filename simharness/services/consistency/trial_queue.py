@@ -65,8 +65,8 @@ class TrialQueue:
         self._log = log
         self._waiting: list[QueuedTrial] = []
         self._taken_count = 0
-        self._next_rounds = Counter[tuple[str, bool]]()
-        """The round of the next trial to be listed, by title and pass."""
+        self._next_rounds = Counter[tuple[str, bool, bool]]()
+        """The round of the next trial to be listed, by title, prelude and pass."""
 
     @property
     def is_empty(self) -> bool:
@@ -75,14 +75,15 @@ class TrialQueue:
 
     def add(self, listed: ListedTrial, planned: PlannedExample, *, number: int, parent: QueuedTrial | None) -> None:
         """Queue a trial. It has no parent if a baseline has listed it."""
-        title_and_pass = (listed.title, listed.is_second_pass)
+        # A dependent pair has tested nothing without its prelude, so its rounds start again.
+        series = (listed.title, listed.trial.has_prelude, listed.is_second_pass)
         entry = PastEntry(
             _history_key(listed),
             parent=parent.entry.key if parent else "",
             is_second_pass=listed.is_second_pass,
-            round=self._next_rounds[title_and_pass],
+            round=self._next_rounds[series],
         )
-        self._next_rounds[title_and_pass] += 1
+        self._next_rounds[series] += 1
         self._log.listed[entry.key] = entry
         self._waiting.append(QueuedTrial(planned, number, entry, self._choose_target(listed, entry)))
 

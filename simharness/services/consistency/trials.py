@@ -106,7 +106,7 @@ def _prepare_at(runs: SerialRuns, trial: ConsistencyTrial, point: TrialPoint | N
     conductor = runs.conductor(order, pacing=Pacing.OVERLAPPING if trial.is_race else Pacing.RETRYING)
     conductor.oracle = oracle_of(runs, replace(trial, fault=point.fault if point else None))
     conductor.is_trial = True
-    conductor.has_broken_request = not all(is_working(runs, position) for position in trial.requests)
+    conductor.has_broken_request = not all(is_working(runs, trial, position) for position in trial.requests)
     if not trial.is_race:
         conductor.read_count = _READS_AFTER_FAULT
     if point is None:

@@ -71,6 +71,8 @@ class ConsistencyTrial(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
     fault: TrialFault | None = None
     has_prelude: bool = False
     """Whether the requests between the two are sent first, because the later one depends on them."""
+    writers: tuple[str, ...] = ()
+    """The names of the requests that need not write, such as a GET, but did when the trial was made."""
     accepted_differences: tuple[str, ...] = ()
     """The `Difference.subject` of each difference that does not fail the trial."""
     accepted_errors: tuple[str, ...] = ()
@@ -121,6 +123,8 @@ class RowDifference(msgspec.Struct, frozen=True, kw_only=True):
     """The primary key, or empty if the table has none."""
     actual: dict[str, str] | None
     expected: dict[str, str] | None
+    unmasked: dict[str, str] = {}
+    """The columns that neither differ nor are masked. They say which row this is."""
     counts: tuple[int, int] = (1, 1)
     """If one side is None: how many such rows the trial and the serial run have, among those that either has changed."""
 

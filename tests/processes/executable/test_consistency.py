@@ -92,7 +92,7 @@ def test_each_finding_is_reported_once(bank: Path, test: str, signatures: list[s
         at_night(
             "test_accepts_too_much",
             "Pass",
-            "remove from cases.accepted.toml: POST /lost_update twice: accounts.version.",
+            "remove from cases.accepted.toml: POST /lost_update twice: accounts.version where id = 1.",
         ),
     ],
 )
@@ -219,6 +219,63 @@ def test_a_lock_in_one_process_does_not_protect_two_replicas(bank: Path) -> None
     assert [failure["signature"] for failure in record["failures"]] == ["POST /process_lock twice: accounts.balance"], (
         text
     )
+
+
+_DATABASES = [
+    "sqlite",
+    pytest.param("postgres", marks=needs("postgres", packages=("psycopg",))),
+    pytest.param("mariadb", marks=needs("mariadbd", packages=("pymysql",))),
+]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("database", _DATABASES)
+@pytest.mark.parametrize(
+    ("handler", "subject"),
+    [
+        ("rotate_declared", "accounts.declared"),
+        ("rotate_undeclared", "accounts.undeclared"),
+        ("share", "response to POST /share/bug.body.url"),
+        ("take_number", "response to POST /take_number/bug.body.number"),
+    ],
+)
+def test_masks_hide_no_wrong_id_token_or_body(bank: Path, database: str, handler: str, subject: str) -> None:
+    record, text = search(bank, f"test_{database}[{handler}/bug]", "-x", module="keys_cases.py")
+    (failure,) = record["failures"]
+    assert subject in failure["signature"], text
+    record, text = search(bank, f"test_{database}[{handler}/twin]", module="keys_cases.py")
+    assert (record["verdict"], "Ran all" in text) == ("Pass", True), text
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("database", _DATABASES)
+def test_ids_and_tokens_in_a_correct_body_raise_no_alarm(bank: Path, database: str) -> None:
+    record, text = search(bank, f"test_{database}[log_in/twin]", module="keys_cases.py")
+    assert (record["verdict"], "Ran all" in text, "Bodies not compared" in text) == ("Pass", True, False), text
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("database", _DATABASES[:2])
+def test_a_request_is_held_while_it_opens_a_connection(bank: Path, database: str) -> None:
+    record, text = search(bank, f"test_{database}[connect_on_first_use/bug]", "-x", module="keys_cases.py")
+    assert (record["verdict"], "AssertionError" in text) == ("Fail", True), text
+    record, text = search(bank, f"test_{database}[connect_on_first_use/twin]", module="keys_cases.py")
+    not_compared = "Bodies not compared: POST /connect_on_first_use/twin (not JSON, or too long)."
+    assert (record["verdict"], not_compared in text) == ("Pass", True), text
+
+
+@pytest.mark.nightly
+def test_a_saved_file_does_not_pass_because_its_get_no_longer_writes(bank: Path) -> None:
+    (failure,) = search(bank, "test_get_that_writes", "-x", module="keys_cases.py")[0]["failures"]
+    source = bank.joinpath("keys.py").read_text()
+
+    def replay(handler: str) -> subprocess.CompletedProcess[str]:
+        bank.joinpath("keys.py").write_text(source.replace("class Handler", f"count_visit = {handler}\nclass Handler"))
+        return run(bank, "simharness", "run", "--no-page", f"{failure['folder']}/scenario.toml")
+
+    broken = replay("lambda db, _: None")
+    assert (broken.returncode != 0, "no longer change the state" in broken.stdout) == (True, True), broken.stdout
+    assert replay("take_number").returncode == 0
 
 
 _COMPARES_REPORTS = """

@@ -4,13 +4,13 @@ from pathlib import Path
 
 import pytest
 
-from simharness.processes.shared.table_changes import TableChanges
+from simharness.processes.shared.table_changes import State, TableChanges
 from simharness.search.findings.exact_differences import error_subject
 from simharness.services.consistency.accepted_file import AcceptedFindings
 from simharness.services.consistency.answers import SerialAnswers
 from simharness.services.consistency.conductor import TrialConductor
 from simharness.services.consistency.observation import StateRead
-from simharness.services.consistency.oracle import Allowed, Oracle
+from simharness.services.consistency.oracle import Allowed, Cell, Oracle
 from simharness.services.shared.consistency_script import CheckOptions, HttpAnswer
 from simharness.services.shared.world_requests import ReportState
 from simharness.simulator.process_formats.consistency import STATE_COMPARED, ConsistencyTrial, Difference
@@ -70,20 +70,40 @@ def test_a_malformed_file_is_never_overwritten(tmp_path: Path, content: bytes, m
     [
         ("aaa", []),
         ("a", []),
-        ("aaaa", ["extra rows in cart (2)"]),
-        ("aabc", ["extra rows in cart (2)"]),
-        ("", ["missing rows in cart (2)"]),
+        ("aaaa", ['extra rows in cart (2) where item = "a"']),
+        ("aab", ['extra rows in cart where item = "b"']),
+        ("aacd", ["extra rows in cart (2)"]),
+        ("", ['missing rows in cart (2) where item = "a"']),
     ],
 )
-def test_rows_are_accepted_by_their_number(items: str, subjects: list[str]) -> None:
+def test_rows_are_accepted_by_their_number_and_their_stable_values(items: str, subjects: list[str]) -> None:
     oracle = Oracle(
         title="POST /a under a fault",
         names=["POST /a"],
-        accepted=["extra rows in cart (1)", "missing rows in cart (1)"],
+        accepted=['extra rows in cart where item = "a"', 'missing rows in cart where item = "a"'],
+        stable_cells={Cell("cart", "item", '"a"'), Cell("cart", "item", '"b"')},
         allowed=[Allowed((0,), {"cart": TableChanges(added=[{"item": "a"}, {"item": "a"}])})],
     )
     state = {"cart": TableChanges(added=[{"item": item} for item in items])}
     found, _ = oracle.judge(StateRead(state, [HttpAnswer(200)]))
+    assert (found.differences if found else []) == subjects
+
+
+@pytest.mark.parametrize(("wrong_id", "subjects"), [(1, []), (2, ["accounts.balance where id = 2"])])
+def test_a_column_is_accepted_only_in_one_row(wrong_id: int, subjects: list[str]) -> None:
+    def state(wrong_id: int | None) -> State:
+        before = [{"id": number, "balance": 0} for number in (1, 2)]
+        after = [{"id": number, "balance": 5 if number == wrong_id else 10} for number in (1, 2)]
+        return {"accounts": TableChanges(removed=before, added=after, key=["id"])}
+
+    oracle = Oracle(
+        title="POST /a under a fault",
+        names=["POST /a"],
+        accepted=["accounts.balance where id = 1"],
+        stable_cells={Cell("accounts", "id", "1"), Cell("accounts", "id", "2")},
+        allowed=[Allowed((0,), state(None))],
+    )
+    found, _ = oracle.judge(StateRead(state(wrong_id), [HttpAnswer(200)]))
     assert (found.differences if found else []) == subjects
 
 
@@ -94,11 +114,11 @@ def conductor_accepting(*subjects: str) -> TrialConductor:
         title="POST /a twice",
         names=["POST /a", "POST /a"],
         accepted=subjects,
-        accepted_errors=["KeyError"],
+        accepted_errors=["KeyError", "web: KeyError"],
         allowed=[Allowed((0, 1), {}, answers=served)],
         answers=SerialAnswers(served, served),
     )
-    conductor = TrialConductor(oracle=oracle)
+    conductor = TrialConductor(oracle=oracle, service_by_peer={"web-1": "web", "web-2": "web", "worker": "worker"})
     conductor._recorder.has_cut = True
     conductor._seen.options = CheckOptions(
         ignore=[], allow_no_effect=[], settle_ms=1, races=True, faults=True, observes=False, sql_servers=[]
@@ -118,8 +138,14 @@ def test_an_accepted_status_does_not_hide_a_hang() -> None:
 @pytest.mark.parametrize(("statuses", "subjects"), [((200, 500), []), ((0, 200), []), ((0, 500), ["no answer"])])
 def test_an_accepted_error_excuses_one_failed_answer(statuses: tuple[int, int], subjects: list[str]) -> None:
     conductor = conductor_accepting()
-    conductor.review("web", FAILED)
+    conductor.review("web-1", FAILED)
     assert new_subjects(conductor, *statuses) == subjects
+
+
+def test_an_error_is_accepted_only_for_one_service() -> None:
+    conductor = conductor_accepting()
+    assert conductor.review("web-2", FAILED)["accepted_error"] == "web: KeyError"
+    assert conductor.review("worker", FAILED) == FAILED
 
 
 def test_an_error_of_the_test_is_accepted_only_after_the_comparison() -> None:
@@ -136,4 +162,4 @@ def test_an_error_is_named_with_its_caller_in_the_application(caller: str, suffi
         f'  File "{caller}", line 9, in view\n    add_tag()\n  File "app/db.py", line 2, in sql\n    run(text)\n'
     )
     error = {"signature": "KeyError at app/db.py:2", "traceback": traceback}
-    assert error_subject(error) == f"KeyError at app/db.py: run(text){suffix}"
+    assert error_subject(error, "web") == f"web: KeyError at app/db.py: run(text){suffix}"

@@ -163,7 +163,7 @@ def test_a_noisy_row_does_not_mask_a_stable_row() -> None:
     assert [subjects(settings("c", credit), settings("a", 80), masks) for credit in (80, 90)] == [[], ["t.value"]]
 
 
-@pytest.mark.parametrize(("order_ids", "found"), [((8, 7), []), ((8, 8), ["items.order_id (rows for each id)"])])
+@pytest.mark.parametrize(("order_ids", "found"), [((8, 7), []), ((8, 8), ["items.order_id"] * 2)])
 def test_masked_ids_keep_the_number_of_their_references(order_ids, found) -> None:
     def state(new_orders: tuple[int, int], references: tuple[int, int]) -> State:
         orders = TableChanges(added=[{"id": number} for number in new_orders], key=["id"])
@@ -174,7 +174,7 @@ def test_masked_ids_keep_the_number_of_their_references(order_ids, found) -> Non
     assert subjects(state((7, 8), order_ids), serial, masks) == found
 
 
-@pytest.mark.parametrize(("second_parent", "found"), [(7, []), (1, ["revisions.parent (rows for each id)"])])
+@pytest.mark.parametrize(("second_parent", "found"), [(7, []), (1, ["revisions.parent"])])
 def test_masked_ids_do_not_hide_a_fork_in_a_chain(second_parent, found) -> None:
     def state(parents: dict[int, int]) -> State:
         rows = [{"id": number, "parent": parent} for number, parent in parents.items()]

@@ -1,0 +1,165 @@
+"""The comparison of states up to a renaming of new ids and tokens."""
+
+import uuid
+from itertools import permutations
+
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from simharness.processes.shared.table_changes import State, TableChanges
+from simharness.services.consistency.differences import differences
+from simharness.services.consistency.masks import Mask, MaskKind, learn_masks
+from tests.benchmarks.generated_apps import Outcome, Schema, judge_pairs
+from tests.services.consistency.test_states import subjects
+
+ONE, TWO, THREE, FOUR = (str(uuid.uuid5(uuid.NAMESPACE_URL, name)) for name in "1234")
+_OLD_ID = 0
+_IDS = range(1, 5)
+_NODE_MASKS = [Mask(("nodes", column), MaskKind.ID, "nodes") for column in ("id", "left", "right")]
+_TARGETS = st.sampled_from([_OLD_ID, *_IDS])
+_GRAPHS = st.lists(st.tuples(_TARGETS, _TARGETS), min_size=len(_IDS), max_size=len(_IDS))
+
+
+def inserted(**rows_by_table: list[dict]) -> State:
+    return {
+        table: TableChanges(added=rows, key=["id"] if "id" in rows[0] else []) for table, rows in rows_by_table.items()
+    }
+
+
+def nodes(graph: list[tuple[int, int]], names=_IDS) -> State:
+    name_of = {_OLD_ID: _OLD_ID, **dict(zip(_IDS, names, strict=True))}
+    rows = [
+        {"id": name_of[node], "left": name_of[left], "right": name_of[right]}
+        for node, (left, right) in zip(_IDS, graph, strict=True)
+    ]
+    return inserted(nodes=sorted(rows, key=lambda row: row["id"]))
+
+
+@given(_GRAPHS, _GRAPHS)
+@example(
+    [(2, 0), (1, 0), (4, 0), (3, 0)], [(2, 0), (3, 0), (4, 0), (1, 0)]
+)  # colour refinement cannot tell these apart
+@example([(2, 3), (3, 4), (4, 1), (1, 2)], [(2, 4), (3, 1), (4, 2), (1, 3)])
+def test_two_states_are_equal_if_some_renaming_makes_them_equal(first, second) -> None:
+    has_renaming = any(nodes(first, names) == nodes(second) for names in permutations(_IDS))
+    assert (not differences(nodes(first), nodes(second), _NODE_MASKS)) == has_renaming
+
+
+@given(_GRAPHS, st.permutations(range(11, 15)))
+def test_a_renamed_state_is_equal(graph, names) -> None:
+    assert not differences(nodes(graph, names), nodes(graph), _NODE_MASKS)
+
+
+def test_many_equal_rows_need_no_exponential_search() -> None:
+    def state(first_id: int, order_of_line) -> State:
+        orders = [
+            {"id": first_id + n, "note": f"created {uuid.uuid5(uuid.NAMESPACE_URL, f'{first_id} {n}')}"}
+            for n in range(30)
+        ]
+        return inserted(orders=orders, lines=[{"order": first_id + order_of_line(n)} for n in range(60)])
+
+    serial = state(1, lambda n: n // 2)
+    masks = list(learn_masks(serial, state(101, lambda n: n // 2)))
+    assert not differences(state(1, lambda n: n % 30), serial, masks)
+
+
+@pytest.mark.parametrize("schema", Schema)
+@pytest.mark.parametrize("count", [10, pytest.param(1_000, marks=[pytest.mark.slow, pytest.mark.nightly])])
+def test_the_verdict_on_generated_applications_is_true(schema: Schema, count: int) -> None:
+    judged = judge_pairs(count, seed=0, schema=schema)
+    assert [result for result in judged if result[0] in (Outcome.FALSE_ALARM, Outcome.STATE_MISSED)] == []
+    assert {Outcome.CORRECT, Outcome.STATE_FOUND} <= {outcome for outcome, _ in judged}
+
+
+def test_a_wrong_reference_is_shown_with_the_row_that_it_refers_to() -> None:
+    def state(first_id: int, signs_with: int) -> State:
+        keys = [{"id": first_id, "is_live": False}, {"id": first_id + 1, "is_live": True}]
+        return inserted(keys=keys, accounts=[{"signs_with": signs_with}])
+
+    (row,) = differences(state(2, 2), state(2, 3), list(learn_masks(state(2, 3), state(9, 10))))
+    assert (row.table, row.actual, row.expected) == (
+        "accounts",
+        {"signs_with": "2, as in keys.id (id=2, is_live=false)"},
+        {"signs_with": "3, as in keys.id (id=3, is_live=true)"},
+    )
+
+
+def test_an_undeclared_reference_belongs_to_the_table_whose_shift_it_follows() -> None:
+    def state(order: int, item: int) -> State:
+        return inserted(orders=[{"id": order}], items=[{"id": item}], log=[{"about": item}])
+
+    assert Mask(("log", "about"), MaskKind.ID, "items") in learn_masks(state(1, 1), state(8, 15))
+
+
+def test_a_small_random_number_is_not_taken_for_a_reference() -> None:
+    def state(ids: tuple[int, int], dice: tuple[int, int]) -> State:
+        return inserted(rolls=[{"id": number, "die": die} for number, die in zip(ids, dice, strict=True)])
+
+    serial = state((1, 2), dice=(1, 2))
+    assert subjects(state((1, 2), dice=(2, 2)), serial, learn_masks(serial, state((8, 9), dice=(6, 3)))) == []
+
+
+def test_an_id_of_sqlite_is_renamed_although_no_run_varies_it() -> None:
+    def state(live_key: int, signs_with: int) -> State:
+        keys = [{"id": number, "is_live": number == live_key} for number in (2, 3)]
+        return {
+            "keys": TableChanges(added=keys, key=["id"], row_numbers={"id": "keys"}),
+            "accounts": TableChanges(
+                removed=[{"id": 1, "key": 1}],
+                added=[{"id": 1, "key": signs_with}],
+                key=["id"],
+                row_numbers={"key": "keys"},
+            ),
+        }
+
+    masks = list(learn_masks(state(3, 3), state(3, 3)))
+    assert [subjects(state(2, key), state(3, 3), masks) for key in (2, 3)] == [[], ["accounts.key"]]
+
+
+@pytest.mark.parametrize(("mailed", "found"), [(THREE, []), (FOUR, ["resets.token", "mail.text"])])
+def test_a_token_is_followed_into_a_text(mailed: str, found: list[str]) -> None:
+    def state(stored: str, in_mail: str) -> State:
+        return inserted(resets=[{"token": stored}], mail=[{"text": f"Open http://web/reset/{in_mail}?lang=en."}])
+
+    masks = learn_masks(state(ONE, ONE), state(TWO, TWO))
+    assert sorted(subjects(state(THREE, mailed), state(ONE, ONE), masks)) == sorted(found)
+
+
+def test_a_replaced_token_is_not_a_new_one() -> None:
+    def state(new: str, copied: str) -> State:
+        account = TableChanges(removed=[{"id": 1, "token": FOUR}], added=[{"id": 1, "token": new}], key=["id"])
+        return {"accounts": account, **inserted(sessions=[{"token": copied}])}
+
+    masks = list(learn_masks(state(ONE, TWO), state(TWO, THREE)))
+    assert [subjects(state(ONE, copied), state(ONE, TWO), masks) for copied in (THREE, FOUR)] == [
+        [],
+        ["sessions.token"],
+    ]
+
+
+@pytest.mark.parametrize(
+    ("one", "other", "kind", "is_allowed"),
+    [
+        (ONE, TWO, MaskKind.TOKEN, False),
+        ("482913", "071455", MaskKind.TOKEN, False),
+        (ONE, TWO, MaskKind.OTHER, True),
+        ("celery@worker-1", "celery@worker-2", MaskKind.TOKEN, True),
+        ("ThreadPoolExecutor-0_0", "ThreadPoolExecutor-1_12", MaskKind.TOKEN, True),
+        ("began at 12:00:03.123456", "began at 12:00:04.654321", MaskKind.TOKEN, True),
+        ("2030-01-01T12:00:03", "2031-01-02T13:00:04", MaskKind.TOKEN, True),
+    ],
+)
+def test_two_rows_may_share_a_value_only_if_it_is_no_random_token(one, other, kind, is_allowed) -> None:
+    shared, separate = [inserted(log=[{"by": one}, {"by": second}]) for second in (one, other)]
+    masks = [Mask(("log", "by"), kind)]
+    assert [not differences(*states, masks) for states in permutations([shared, separate])] == [is_allowed] * 2
+
+
+def test_another_difference_does_not_hide_a_wrong_link() -> None:
+    def state(views: int, copied: str, log_rows: int) -> State:
+        return inserted(links=[{"token": ONE, "views": views}], mail=[{"token": copied}], log=[{"n": 1}] * log_rows)
+
+    masks = [Mask((table, "token"), MaskKind.TOKEN) for table in ("links", "mail")]
+    assert subjects(state(1, ONE, 2), state(2, ONE, 1), masks) == ["links.views", "extra rows in log"]
+    assert "mail.token" in subjects(state(1, TWO, 2), state(2, ONE, 1), masks)
