@@ -14,6 +14,7 @@ from contextlib import closing
 from itertools import chain
 from typing import Final, NamedTuple
 
+from simharness.support.errors import OperationalError
 from simharness.sweep import dask_cluster
 from simharness.sweep.process_pool import parallel_map
 from simharness.sweep.row_file import RowFile
@@ -62,6 +63,8 @@ def _compute_rows(
     """Execute the remaining runs, and save each row before yielding it. All three maps keep the order."""
     if dask is not None:
         new_rows = dask_cluster.parallel_map(task.row, runs, dask, jobs)
+        if dask:
+            new_rows = _compared_with_this_machine(new_rows, task.row)
     elif jobs == 1 or _is_small(task, seeds):
         new_rows = map(task.row, runs)
     else:
@@ -69,6 +72,26 @@ def _compute_rows(
     for row in new_rows:
         if file is not None:
             file.append(row)
+        yield row
+
+
+def _compared_with_this_machine(
+    cluster_rows: Iterator[SweepRow], compute: Callable[[RunId], SweepRow]
+) -> Iterator[SweepRow]:
+    """Yield the rows of a cluster, and recompute the first row of each outcome as a spot check.
+
+    The workers get none of our environment variables, which may hold secrets. But a property may read one.
+    """
+    checked_outcomes = set()
+    for row in cluster_rows:
+        if row["outcome"] not in checked_outcomes:
+            checked_outcomes.add(row["outcome"])
+            run = RunId(row["seed"], row["case"])
+            if compute(run) != row:
+                raise OperationalError(
+                    f"--dask: {run} gives a different result on this machine. Start the workers with the same files, "
+                    "and with any environment variables that the test reads. A sweep without --dask detects nondeterminism"
+                )
         yield row
 
 

@@ -1,11 +1,13 @@
 """`simharness sweep --dask`: the same rows as the local pool, on a real scheduler, whatever happens to a worker."""
 
 import os
+import pickle
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from itertools import islice
 from pathlib import Path
 
@@ -13,7 +15,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from simharness.search.cluster import Cluster as SearchCluster
 from simharness.support.errors import OperationalError
+from simharness.support.worker_process import WorkerSetup, result_of
 from simharness.sweep import dask_cluster
 from simharness.sweep.task import RunId
 from tests.cli.support import HOLDS, Terminal, command, environment, run_process
@@ -58,7 +62,15 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
     """Start a scheduler and two workers, each a process of its own. The scheduler is the first."""
     file = tmp_path / "scheduler.json"
     python = [sys.executable, "-m"]
-    options = ["--scheduler-file", str(file), "--no-dashboard"]
+    options = [
+        "--scheduler-file",
+        str(file),
+        "--no-dashboard",
+        "--host",
+        "127.0.0.1",
+        "--dashboard-address",
+        "127.0.0.1:0",
+    ]
     processes = [
         subprocess.Popen([*python, "distributed.cli.dask_scheduler", *options, "--port", "0"], env=environment())
     ]
@@ -125,7 +137,7 @@ def test_a_cluster_runs_the_files_as_they_are_now(simharness: Terminal, cluster:
     sweep = ("sweep", "test_edited.py::TestBusy", "--seeds", "0..8", "--dask", cluster[0])
     for most, code in ((9_999, 0), (0, 1)):
         write(simharness, "test_edited", most=most)
-        assert simharness(*sweep).code == code
+        assert run_process(simharness.directory, *sweep).returncode == code
 
 
 def test_a_cluster_has_the_hash_seed_of_the_command(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -133,6 +145,51 @@ def test_a_cluster_has_the_hash_seed_of_the_command(cluster: Cluster, monkeypatc
     monkeypatch.setenv("PYTHONHASHSEED", "5")
     expected = int(subprocess.check_output([sys.executable, "-c", "print(hash('a'))"]))
     assert list(dask_cluster.parallel_map(hash, iter("aaaa"), cluster[0], 0)) == [expected] * 4
+
+
+@pytest.fixture
+def traffic(monkeypatch: pytest.MonkeyPatch) -> bytearray:
+    """Collect every message that a Dask client in this process sends, before any compression."""
+    sent = bytearray()
+    to_frames = distributed.comm.tcp.to_frames
+
+    async def recording(message, **options):
+        options["context"] = {**options["context"], "compression": None}
+        frames = await to_frames(message, **options)
+        sent.extend(b"".join(frames))
+        return frames
+
+    monkeypatch.setattr(distributed.comm.tcp, "to_frames", recording)
+    return sent
+
+
+def test_a_sweep_sends_no_secret(cluster: Cluster, traffic: bytearray, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("DEPLOY_TOKEN", "made-up-secret")
+    assert list(dask_cluster.parallel_map(os.getenv, iter(["DEPLOY_TOKEN"]), cluster[0], 0)) == [None]
+    assert b"DEPLOY_TOKEN" in traffic, "the items were not recorded"
+    assert b"made-up-secret" not in traffic
+
+
+def test_a_search_sends_no_secret(cluster: Cluster, traffic: bytearray, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("DEPLOY_TOKEN", "made-up-secret")
+    with closing(SearchCluster(cluster[0], Path(".simharness"), warn=print)) as search_cluster:
+        search_cluster.count_new_threads()
+        worker = search_cluster.start_worker(WorkerSetup.of(os.getenv), os.environ)
+        worker.send(pickle.dumps("DEPLOY_TOKEN"))
+        assert result_of(worker.answer()) is None
+        worker.ask_to_end()
+    assert os.environ["PATH"].encode() in traffic, "the environment was not recorded"
+    assert b"made-up-secret" not in traffic
+
+
+def test_a_sweep_stops_if_the_workers_lack_a_variable(
+    simharness: Terminal, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With their default for the bound, the workers would pass a property that fails here."""
+    monkeypatch.setenv("MAX_ECHOES", "0")
+    write(simharness, "test_bound", most="int(__import__('os').getenv('MAX_ECHOES', '9999'))")
+    said = simharness("sweep", "test_bound.py::TestBusy", "--seeds", "0..8", "--dask", cluster[0])
+    assert "seed 0 gives a different result on this machine" in said.err
 
 
 def test_a_run_that_never_ends_is_killed_with_its_sweep(cluster: Cluster) -> None:
