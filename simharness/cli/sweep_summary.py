@@ -23,7 +23,7 @@ from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.sweep_reproduction import reproduce, write_scenario
 from simharness.search.coverage.counters import ignored_counts
 from simharness.search.coverage.goals import GoalKind
-from simharness.search.coverage.vacuity import why_inconclusive
+from simharness.search.coverage.vacuity import missed_program_goals, why_inconclusive
 from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.program_report import ignored_lines
 from simharness.search.result_record import FILES_UNSEEN
@@ -164,6 +164,8 @@ def _print_coverage(args: argparse.Namespace, target: SweepTarget, summary: Summ
     if summary.worst_failure is None:
         for line in totals.untested:
             _print_field("untested", line)
+        for line in missed_program_goals(totals.goals):
+            _print_field("warning", line)
     all_counters = sum(totals.counters.values(), Counter[str]())
     if all_counters[f"event:{PROGRAM_FILES_UNSEEN}"]:
         _print_field("warning", FILES_UNSEEN)

@@ -24,6 +24,8 @@ from msgspec.structs import replace
 from simharness.processes.executable.command import image_of
 from simharness.processes.executable.set_up_cache import SetupResult, cached_step, digest_of
 from simharness.processes.executable.tracer_process import TracerProcess, events_of_interrupted_turn, tracer
+from simharness.processes.host.origins import Origins
+from simharness.processes.host.sdk_assertions import interpret_sdk_records
 from simharness.processes.shared.process_protocol import TurnEnd, TurnStart
 from simharness.processes.tracer.shared import site_hook
 from simharness.processes.tracer.shared.input_recorder import with_own_changes
@@ -202,13 +204,14 @@ def _run_to_end(process: TracerProcess, boot: Boot, progress: LongStep, activity
     """Act as a minimal engine: wake the command at each of its timers until it ends or time runs out."""
     empty_turn = TurnEnd(packets=[], events=[], wake_ns=None)
     now_ns = boot.now_ns
-    events = []
+    events: list[dict[str, Any]] = []
+    origins = Origins(boot.template.project)
     reply = process.ask(boot)
     end = reply.end or empty_turn
     while not (end.ended or end.error or end.escaped or reply.stuck) and now_ns < _LIMIT_NS:
         reply = process.ask(Turn(boot.disk, TurnStart(now_ns, now_ns), asks_before_changes=False))
         end = reply.end or empty_turn
-        events += end.events
+        events += interpret_sdk_records(end.events, origins)
         activity.add(reply.events)
         progress.still_running(_last_output_line(end.events))
         if not end.ended:

@@ -5,12 +5,14 @@ are final. If only the run is ending, the program might still have read them, so
 run on without a network before they count.
 """
 
+import os
 from collections.abc import Sequence
 from typing import Any, Literal, NamedTuple, TypeAlias
 
 from simharness.processes.guest import deadlocks, long_lived, unhandled, waiters
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.waiters import Threads
+from simharness.processes.shared.sdk_output import SDK_DEVICE, SDK_VARIABLE, VARIABLE_CHANGED
 
 Reason: TypeAlias = Literal["exit", "kill", "end"]
 """The process ends by itself, a fault kills it, or the run ends."""
@@ -27,6 +29,8 @@ class Inspection(NamedTuple):
 
 def inspect_process(failures: Failures, reason: Reason, threads: Threads, futures: Sequence[Any]) -> Inspection:
     """Record the failures that only the end shows: errors that no code has read, lost workers, and a deadlock."""
+    if os.environ.get(SDK_VARIABLE, SDK_DEVICE) != SDK_DEVICE:
+        failures.add(SDK_VARIABLE, VARIABLE_CHANGED)
     if reason != "end":
         unhandled.add_unread_errors(failures, futures, is_killed=reason == "kill")
     all_waiters = threads.waiters + waiters.tasks_of(futures)

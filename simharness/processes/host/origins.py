@@ -45,8 +45,12 @@ class Origins:
         """Return an origin as reports show it, or None if nothing is known about it."""
         if origin is None or not (origin.stack or origin.client_port or origin.job):
             return None
-        stack = tuple(_code_line(*frame, self._project) for frame in reversed(origin.stack))
+        stack = tuple(self.code_line(*frame) for frame in reversed(origin.stack))
         return StatementOrigin(stack=stack, client_port=origin.client_port, job=origin.job)
+
+    def code_line(self, file: str, line: int, function: str) -> CodeLine:
+        """Return a line with its source text, and with a path that is the same on all machines."""
+        return _code_line(file, line, function, self._project)
 
 
 @lru_cache(maxsize=4096)

@@ -14,7 +14,8 @@ _LAYOUT_TOKENS: Final = (tokenize.COMMENT, tokenize.NL, tokenize.INDENT, tokeniz
 
 def statement_at(file: str, line: int) -> str:
     """Return the statement that includes a line, joined into one line. It is empty if the file cannot be read."""
-    return _wrapped_statements(file).get(line) or linecache.getline(file, line).strip()
+    statements = _wrapped_statements(file) if file.endswith(".py") else {}
+    return statements.get(line) or linecache.getline(file, line).strip()
 
 
 @lru_cache(maxsize=256)

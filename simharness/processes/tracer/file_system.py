@@ -40,11 +40,13 @@ from simharness.processes.containment.write_access import DEVICES, Change, Escap
 from simharness.processes.disk.disk_calls import SYNC_CALLS, ProgramDisk
 from simharness.processes.disk.power_loss import FinishSync
 from simharness.processes.net.errors import failure
+from simharness.processes.shared.sdk_output import SDK_DEVICE
 from simharness.processes.tracer import system_files
 from simharness.processes.tracer.abi.fcntl import AT_FDCWD
 from simharness.processes.tracer.abi.native import ARCHITECTURE, NUMBER
 from simharness.processes.tracer.calls.action import DONE, RUN, RUN_FREE, CallAction
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError
+from simharness.processes.tracer.output import SDK_STREAM
 from simharness.processes.tracer.shared import site_hook, sqlite_use
 from simharness.processes.tracer.shared.input_recorder import InputRecorder
 from simharness.processes.tracer.shared.overlay import Overlay
@@ -117,6 +119,8 @@ class FileSystem:
         self._private_prefixes = (f"{directory}/", "/memfd:")
         self.bytecode = f"{directory}/bytecode/"
         """Holds the files of `bytecode.py` and `site_hook.py`. They count as installed."""
+        self.sdk_file = f"{directory}/{SDK_STREAM}"
+        """The real file behind `SDK_DEVICE`. It stays empty, because the tracer takes each write."""
         self._disk_root = str(self._disk.files)
         self._volatile_root = str(self._disk.volatile)
         self._temporary_prefixes = tuple([f"{self._volatile_root}{path}/" for path in VOLATILE])
@@ -292,6 +296,8 @@ class FileSystem:
             return Location(self._volatile_root + normalised + trailing_slash, is_rewritten=True, is_private=True)
         if system_files.GENERATED.match(normalised):
             return Location(system_files.real_path(thread, normalised), is_rewritten=True, is_private=True)
+        if normalised == SDK_DEVICE:
+            return Location(self.sdk_file, is_rewritten=True, is_private=True)
         if normalised.startswith("/dev/") and normalised not in DEVICES:
             raise failure(errno.ENXIO if normalised == "/dev/tty" else errno.ENOENT)
         return self._locate_real(absolute, normalised, trailing_slash, from_private=from_private)

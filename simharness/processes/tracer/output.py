@@ -9,6 +9,7 @@ from contextlib import suppress
 from typing import Final
 
 from simharness.processes.shared.event_log import EventLog
+from simharness.processes.shared.sdk_output import SdkOutput
 from simharness.processes.tracer.abi.native import RESULT
 from simharness.processes.tracer.threads import Thread
 from simharness.simulator.process_formats.program_events import (
@@ -18,6 +19,8 @@ from simharness.simulator.process_formats.program_events import (
     symptom_field,
 )
 
+SDK_STREAM: Final = "assertions"
+"""The name of the stream behind `SDK_DEVICE`."""
 _PATH_ARGUMENTS: Final = {
     **dict.fromkeys(("open", "stat", "lstat", "access", "readlink", "mkdir", "unlink", "rename", "chdir"), 0),
     **dict.fromkeys(
@@ -34,6 +37,14 @@ class GuestOutput:
     def __init__(self, log: EventLog, tolerate: tuple[str, ...]) -> None:
         self._log = log
         self._tolerate = tolerate
+        self._sdk_output = SdkOutput(log)
+
+    def write(self, thread: Thread, descriptor: int, stream: str, data: bytes) -> None:
+        """Record what a thread writes to one of the machine's streams."""
+        if stream == SDK_STREAM:
+            self._sdk_output.write((thread.process.id, descriptor), data)
+        else:
+            self.print(stream, data, is_muted=thread.is_muted)
 
     def print(self, stream: str, data: bytes, *, is_muted: bool = False) -> None:
         """Record each complete line. Muted text shows only among the last lines before a failure."""

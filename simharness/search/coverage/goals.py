@@ -54,6 +54,8 @@ class GoalKind(StrEnum):
     """A server of a consistency check handles two requests at once."""
     TRIAL = auto()
     """A consistency check runs a trial."""
+    PROGRAM = auto()
+    """A program reaches a goal of its own, such as a `sometimes`. A miss is only a warning: it may be another test's goal."""
 
 
 class Goal(NamedTuple):

@@ -7,8 +7,8 @@ what was never exercised. A goal that is absent from a mapping does not apply to
 
 For example, "at most 3 `Elected` events" has the goal `Goal(GoalKind.EVENT, "Elected")`. An example
 without elections maps it to False, and a single example that maps it to True satisfies it for the
-whole search. A missed goal makes the search Inconclusive. Each `GoalKind` needs an entry in
-`_MESSAGES`, where `{}` stands for the goal's subject.
+whole search. A missed goal makes the search Inconclusive, unless it is a program's own. Each
+`GoalKind` needs an entry in `_MESSAGES`, where `{}` stands for the goal's subject.
 
 *Counters* are the totals of a run, keyed by a fault kind (`partition`) or by a prefixed name
 (`event:Elected`). A fault is counted only if it had an effect, as `counters` defines it.
@@ -30,6 +30,7 @@ from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.checks.typo_hint import recordable_event_kinds
 from simharness.simulator.engine.records import ENGINE_EVENTS, OPERATION, EventRecord
 from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.process_formats.program_events import PROGRAM_GOAL
 from simharness.simulator.process_formats.service_test import EVENTS_READ
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.assertions import Assertion
@@ -83,6 +84,7 @@ _MESSAGES: Final = {
     GoalKind.TRIAL: (
         "`world.check_consistency` ran no trial: the first example only records the requests. Run more examples"
     ),
+    GoalKind.PROGRAM: "no example met {}",
     GoalKind.WORK: (
         "no `world.faults` block had work in any example: the services that it may hit had no request, "
         "and changed no file. So no fault tested anything. Move the work into the block"
@@ -115,7 +117,7 @@ def add_goals(total: Goals, goals: Mapping[Goal, bool]) -> None:
 
 def missed_goals(total: Mapping[Goal, bool], examples: int = _FEW_EXAMPLES) -> list[str]:
     """Return a message, with a remedy, for each goal that none of the `examples` has reached."""
-    missed = [goal for goal, is_reached in total.items() if not is_reached]
+    missed = [goal for goal, is_reached in total.items() if not is_reached and goal.kind is not GoalKind.PROGRAM]
     messages = []
     if EFFECT in missed or INJECTED in missed:
         # If we know why the faults did nothing, report that cause instead.
@@ -135,6 +137,12 @@ def missed_goals(total: Mapping[Goal, bool], examples: int = _FEW_EXAMPLES) -> l
             message += f": {why_inconclusive(total, goal.subject)}"
         messages.append(message)
     return messages
+
+
+def missed_program_goals(total: Mapping[Goal, bool]) -> list[str]:
+    """Return a warning for each goal that a program has declared, and that no example has reached."""
+    missed = [goal for goal, is_reached in total.items() if not is_reached and goal.kind is GoalKind.PROGRAM]
+    return [_MESSAGES[goal.kind].format(goal.subject) for goal in sorted(missed)]
 
 
 def why_inconclusive(total: Mapping[Goal, bool], assertion: str) -> str:
@@ -207,12 +215,15 @@ def goals_of_faults(faults: Faults, start: FaultState) -> Goals:
 
 
 def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, bool], kinds: KindRegistry) -> Goals:
-    """Return the goals of an example: those that its property has `declared`, and those of its assertions."""
+    """Return the goals of an example: those that its property has `declared`, and those of its programs and assertions."""
     goals = {**declared, CLAIM: bool(run.verdicts) or declared.get(CLAIM, False)}
     if EFFECT in goals:
         goals[EFFECT] = _has_effect(run, counters)
     if INJECTED in goals:
         goals[WORK] = any(block.has_work for block in blocks_of(run.records))
+    if counters.get(f"event:{PROGRAM_GOAL}"):
+        for event in run.trace.of_kind(PROGRAM_GOAL):
+            add_goals(goals, {Goal(GoalKind.PROGRAM, event.event["goal"]): event.event["is_reached"]})
     for assertion, verdict in zip(run.scenario.assertions, run.verdicts, strict=True):
         decided = _verdict_goal(assertion, run.scenario)
         add_goals(goals, {decided: verdict.outcome != "Inconclusive"})

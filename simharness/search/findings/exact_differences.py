@@ -27,7 +27,7 @@ from simharness.simulator.process_formats.consistency import (
     ConsistencyTrial,
     Difference,
 )
-from simharness.simulator.process_formats.program_events import NO_RETURN, PROGRAM_FAILED
+from simharness.simulator.process_formats.program_events import NO_RETURN, PROGRAM_FAILED, is_excusable
 from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, TEST_PEER
 
 _FRAME: Final = re.compile(r'File "([^"\n]*/)?[^"/\n]*", line \d+, in .*\n[ |]+(?!File ")([^ |].*)')
@@ -35,8 +35,8 @@ _FRAME: Final = re.compile(r'File "([^"\n]*/)?[^"/\n]*", line \d+, in .*\n[ |]+(
 
 
 def can_be_accepted(error: Mapping[str, Any]) -> bool:
-    """Tell whether a `ProgramFailed` event is a result of the application, rather than a run that could not be checked."""
-    return not error.get("is_not_simulated") and error.get("signature") != NO_RETURN
+    """Tell whether a `ProgramFailed` event is an error of the application. A violation or an unchecked run is not."""
+    return is_excusable(error) and error.get("signature") != NO_RETURN
 
 
 def error_subject(error: Mapping[str, Any]) -> str:

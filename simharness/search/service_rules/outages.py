@@ -24,7 +24,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final, assert_never
 
 from simharness.search.service_rules.long_faults import short_shutdown_end_ns
-from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, Excuse, Symptom
+from simharness.simulator.process_formats.program_events import (
+    IS_VIOLATION,
+    PROGRAM_ERROR_TOLERATED,
+    Excuse,
+    Symptom,
+    is_excusable,
+)
 from simharness.simulator.process_formats.service_test import TEST_PEER
 from simharness.simulator.scenario.fault_ends import ends
 from simharness.simulator.scenario.mutations import (
@@ -105,10 +111,10 @@ class Outages:
         `not_excused` with the reason, unless no fault has occurred yet. `mutations` holds the run's
         faults and repairs, and may include future ones.
         """
-        if peer in self.corrupted_peers and not failure.get("is_not_simulated"):
+        if peer in self.corrupted_peers and is_excusable(failure):
             return {**failure, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.CORRUPTION.value}
         faults = [fault for fault in mutations if fault.at_ns <= now_ns and not fault.is_end(self._scenario)]
-        if not faults:
+        if not faults or failure.get(IS_VIOLATION):
             return dict(failure)
         symptom = Symptom(failure["symptom"]) if failure.get("symptom") in list(Symptom) else None
         if objection := self._why_not_excused(peer, symptom, faults, mutations, now_ns):

@@ -43,7 +43,12 @@ from simharness.simulator.process_formats.consistency import (
     STATE_COMPARED,
     Inconsistency,
 )
-from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED, Excuse
+from simharness.simulator.process_formats.program_events import (
+    IS_VIOLATION,
+    PROGRAM_ERROR_TOLERATED,
+    PROGRAM_FAILED,
+    Excuse,
+)
 from simharness.simulator.process_formats.service_test import (
     FAULTS_BEGAN,
     TEST_PEER,
@@ -244,6 +249,8 @@ class TrialConductor:
             event = record.event
             if event["kind"] == FAULTS_BEGAN:
                 seen.block = event
+            elif event["kind"] == PROGRAM_FAILED and IS_VIOLATION in event:  # a serial run must not allow it
+                seen.failure = seen.failure or f"{record.host_id} fails:\n{event['traceback'] or event['error']}"
             elif event["kind"] == PROGRAM_FAILED and not self.outlasts_failure_of(str(record.host_id)):
                 seen.failure = seen.failure or f"{event['signature']}: {event['error']}"
             elif event["kind"] == TEST_REJECTED:

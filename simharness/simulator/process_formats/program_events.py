@@ -132,6 +132,10 @@ PROGRAM_PRINTED: Final = "ProgramPrinted"
 """The program wrote a line to standard output or standard error."""
 PROGRAM_FAILED: Final = "ProgramFailed"
 """The program had an unhandled error, deadlocked, or exited with an error status."""
+IS_VIOLATION: Final = "is_violation"
+"""The field that marks the `ProgramFailed` event of an assertion that the program makes with an Antithesis SDK."""
+PROGRAM_GOAL: Final = "ProgramGoal"
+"""The program has a `goal` that some example should reach, such as a `sometimes`. `is_reached` says whether it just has."""
 PROGRAM_ERROR_TOLERATED: Final = "ProgramErrorTolerated"
 """An error that does not fail the test. `excuse` says why; if absent, the `tolerate` setting names the error."""
 PROGRAM_REFUSAL_REPEATED: Final = "ProgramRefusalRepeated"
@@ -269,6 +273,11 @@ def program_output(event: Mapping[str, Any]) -> str | None:  # noqa: C901, PLR09
         case {"kind": "ProgramEnded", "signal": signal}:
             return f"(ended by signal {signal})"
     return None
+
+
+def is_excusable(failure: Mapping[str, Any]) -> bool:
+    """Tell whether anything may excuse a `ProgramFailed` event. Nothing excuses a violation, or a call that is not simulated."""
+    return not failure.get(IS_VIOLATION) and not failure.get("is_not_simulated")
 
 
 def is_verdict(event: Mapping[str, Any]) -> bool:

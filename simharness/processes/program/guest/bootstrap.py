@@ -83,7 +83,7 @@ def main() -> None:
         # `platform.system()` is the same in all peers. Each use of the whole tuple reads `processor`.
         (platform.uname(), ("node", "processor")),
         (random_source, ("_source",)),
-        (KERNEL, ("stack",)),
+        (KERNEL, ("stack", "sdk_output")),
         (scheduler, ("start_thread",)),
     )
     serve(

@@ -28,6 +28,7 @@ from simharness.processes.program.guest.file_times import FILE_TIMES
 from simharness.processes.program.guest.kernel import KERNEL, Pipe, PipeEnd, wait_and_write, wait_for
 from simharness.processes.program.guest.syncs import SYNCS
 from simharness.processes.program.guest.system_files import simulated_content
+from simharness.processes.shared.sdk_output import SDK_DEVICE
 
 _SENDFILE_CHUNK: Final = 65_536
 _FIONREAD: Final = 0x541B
@@ -221,7 +222,21 @@ class StreamDevice(OpenFile):
         return _write_real(self._descriptor, data)
 
 
+class SdkDevice(OpenFile):
+    """The file for the assertions of an Antithesis SDK."""
+
+    def readiness(self) -> int:
+        """Return that it can be written."""
+        return WRITABLE
+
+    def write(self, data: memoryview) -> int:
+        """Record the assertions in the data."""
+        KERNEL.sdk_output.write(self, bytes(data))
+        return len(data)
+
+
 _DEVICES: Final[dict[str, Callable[[], OpenFile]]] = {
+    SDK_DEVICE: SdkDevice,
     **dict.fromkeys(("/dev/urandom", "/dev/random"), RandomDevice),
     **dict.fromkeys(("/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"), lambda: StreamDevice(1)),
     **dict.fromkeys(("/dev/stderr", "/dev/fd/2", "/proc/self/fd/2"), lambda: StreamDevice(2)),

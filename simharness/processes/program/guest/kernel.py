@@ -17,6 +17,8 @@ from simharness.processes.net.socket_faults import SocketFaults
 from simharness.processes.net.stack import Stack
 from simharness.processes.net.stream import Endpoint  # noqa: TC001  # loaded anyway
 from simharness.processes.program.guest.blocking import block, let_others_run, now_ns, wake
+from simharness.processes.shared.event_log import EventLog
+from simharness.processes.shared.sdk_output import SdkOutput
 
 FIRST_DESCRIPTOR: Final = 10_000
 
@@ -180,9 +182,10 @@ class Kernel:
     """
 
     def __init__(self) -> None:
-        # Both are placeholders, which a program replaces when it starts.
+        # These three are placeholders, which a program replaces when it starts.
         self.stack = Stack("localhost", ["localhost"])
         self.socket_faults = SocketFaults(lambda *_, **__: None)
+        self.sdk_output = SdkOutput(EventLog())
         self.is_installed = False
         """Whether `networking.install` has patched the standard library."""
         self.unix_ports: dict[str, Endpoint] = {}

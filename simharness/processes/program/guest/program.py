@@ -56,6 +56,7 @@ from simharness.processes.shared import frames
 from simharness.processes.shared.event_log import EventLog
 from simharness.processes.shared.frames import CodeOrigin, SourceLine
 from simharness.processes.shared.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
+from simharness.processes.shared.sdk_output import SdkOutput
 from simharness.processes.shared.stall_faults import StallFaults
 from simharness.simulator.process_formats.program_events import PROGRAM_WAITING, Symptom
 
@@ -166,6 +167,7 @@ class Program:
         )
         networking.install(stack)
         KERNEL.socket_faults = SocketFaults(self.log.add)
+        KERNEL.sdk_output = SdkOutput(self.log)
         self._turns = Turns(channel, stack, self.log, self.arcs, self._deliver_from_scenario, origin_ns=-start.boot_ns)
         self._scheduler.start_clock(self._turns)
         machine.set_up(self._machine, start)

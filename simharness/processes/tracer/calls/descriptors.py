@@ -301,7 +301,7 @@ def _send(
         return sockets.send(thread, descriptor, virtual, _gather(thread, buffers), flags, target, control)
     if (stream := machine.streams.get(link)) is not None:
         data = _gather(thread, buffers)
-        machine.output.print(stream, data, is_muted=thread.is_muted)
+        machine.output.write(thread, descriptor, stream, data)
         return len(data)
     if _never_blocks(thread, descriptor, link):
         return machine.files.before_descriptor_call(thread, link)
@@ -359,7 +359,7 @@ def _sendfile(thread: Thread, target: Int, source: Int, offset_at: int, size: in
             count = yield from sockets.send(thread, target, virtual, data, 0, b"")
         elif stream is not None:
             count = len(data)
-            thread.machine.output.print(stream, data, is_muted=thread.is_muted)
+            thread.machine.output.write(thread, target, stream, data)
         else:
             # `Thread.attempt` relies on a pending interrupt, which makes `sendfile` send nothing.
             count = yield from _write_for_guest(thread, target, data)

@@ -11,6 +11,7 @@ import posixpath
 import stat
 from pathlib import Path
 
+from simharness.processes.shared.sdk_output import SDK_DEVICE, SDK_VARIABLE, VARIABLE_CHANGED
 from simharness.processes.tracer.abi.c_types import POINTER, Int
 from simharness.processes.tracer.abi.fcntl import AT_FDCWD
 from simharness.processes.tracer.abi.limits import BINPRM_BUF_SIZE
@@ -58,8 +59,17 @@ def _execute_path(thread: Thread, directory: int, path: str, path_index: int) ->
     # A copy of the template calls `execve` before its command begins only to ask for a cold start.
     wants_cold_start = thread.process.warm_exec is not None and not thread.process.is_warm
     if processes.execute(thread, posixpath.basename(path), arguments) and not wants_cold_start:
+        _report_other_sdk_file(thread)
         thread.machine.python.start_warm_if_possible(thread, path)
     return DONE
+
+
+def _report_other_sdk_file(thread: Thread) -> None:
+    """Fail the run if a program that has just been loaded would write its assertions elsewhere."""
+    for entry in os.fsdecode(thread.process.read_file("environ")).split("\0"):
+        name, _, value = entry.partition("=")
+        if name == SDK_VARIABLE and value != SDK_DEVICE:
+            thread.machine.output.add_failure(SDK_VARIABLE, VARIABLE_CHANGED)
 
 
 def _read_shebang(real: str) -> list[bytes]:

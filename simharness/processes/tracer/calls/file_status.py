@@ -54,6 +54,8 @@ _FILE_SYSTEM: Final = StatFs(
     flags=ST_VALID,
 )
 """What `statfs` reports for every path: a 100 GiB ext4 file system that is half full."""
+_TERMINAL_DEVICE: Final = os.makedev(136, 0)
+"""The device number of `/dev/pts/0`."""
 _OWNER_SHIFT: Final = 6
 """Moves the owner's permissions in a mode to where R_OK, W_OK and X_OK are."""
 _NS_PER_SECOND: Final = 1_000_000_000
@@ -140,7 +142,12 @@ def _fstat(thread: Thread, descriptor: Int, address: int) -> HandlerResult:
     if link.startswith("/") and not link.startswith(("/dev/", "/proc/")) and not thread.machine.files.is_private(link):
         return RUN_FREE
     status = os.stat(f"fd/{descriptor}", dir_fd=thread.process.directory)
-    _simulated_status(thread, status, thread.machine.files.disk_of(link)).write(thread, address)
+    simulated = _simulated_status(thread, status, thread.machine.files.disk_of(link))
+    if link == thread.machine.files.sdk_file:
+        # The C++ SDK never flushes its assertions, but glibc does so after each line if the file is a terminal.
+        simulated.mode = stat.S_IFCHR | stat.S_IMODE(simulated.mode)
+        simulated.rdev = _TERMINAL_DEVICE
+    simulated.write(thread, address)
     return 0
 
 

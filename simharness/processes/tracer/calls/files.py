@@ -204,7 +204,8 @@ def _change_paths(thread: Thread) -> HandlerResult:
     machine.files.check_one_file_system(targets)
     # These files belong to the host, and the kernel would allow the change if we run as root.
     if "chmod" in name and targets[0] in {*DEVICES, *machine.streams}:
-        raise failure(errno.EPERM)
+        # After an error, the C++ SDK would discard all its assertions.
+        return 0 if targets[0] == machine.files.sdk_file else -errno.EPERM
     machine.files.before_path_call(thread, targets)
     if thread.run(*arguments) == 0 and "chmod" not in name:
         if name.startswith(("mk", "symlink")):
