@@ -55,7 +55,7 @@ class GoalKind(StrEnum):
     TRIAL = auto()
     """A consistency check runs a trial."""
     PROGRAM = auto()
-    """A program reaches a goal of its own, such as a `sometimes`. A miss is only a warning: it may be another test's goal."""
+    """A program meets one of its `sometimes` or `reachable` assertions. A miss only warns, since another test may meet it."""
 
 
 class Goal(NamedTuple):
