@@ -54,6 +54,8 @@ class GoalKind(StrEnum):
     """A server of a consistency check handles two requests at once."""
     TRIAL = auto()
     """A consistency check runs a trial."""
+    PROGRAM = auto()
+    """A program meets one of its `sometimes` or `reachable` assertions. A miss only warns, since another test may meet it."""
 
 
 class Goal(NamedTuple):
