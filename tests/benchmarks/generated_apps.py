@@ -167,11 +167,11 @@ def _read(db: _Database, schema: Schema) -> StateRead:
     tables = {"account": ([_ACCOUNT], [db.account]), "items": ([_ITEM], list(db.items.values()))}
     state = {}
     for table, (old, new) in tables.items():
-        row_numbers = {column: owner for column, owner in references.items() if column in old[0]} | {"id": table}
+        id_tables = {column: owner for column, owner in references.items() if column in old[0]} | {"id": table}
         if old != new:
             removed = [row for row in old if row not in new]
             added = [row for row in new if row not in old]
-            state[table] = TableChanges(removed=removed, added=added, key=["id"], row_numbers=row_numbers)
+            state[table] = TableChanges(removed=removed, added=added, key=["id"], id_tables=id_tables)
     answers = [HttpAnswer(status, body=json.dumps(body).encode()) for _, (status, body) in sorted(db.answers.items())]
     return StateRead(state, answers)
 

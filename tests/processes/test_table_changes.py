@@ -13,7 +13,7 @@ def test_a_write_to_one_shard_differs_from_the_same_write_to_another():
     assert list(read_changes({"db.a": written, "db.b": written})) == ["orders", "db.b.orders"]
 
 
-def test_row_numbers_follow_the_label_of_their_table():
-    change = {"lines": TableChanges(added=[{"order": 1}], row_numbers={"order": "orders"})}
+def test_id_tables_follow_the_label_of_their_table():
+    change = {"lines": TableChanges(added=[{"order": 1}], id_tables={"order": "orders"})}
     idle, written = (SimpleNamespace(tables=["orders"], changes=state.copy) for state in ({}, change))
-    assert read_changes({"a": idle, "b": written})["lines"].row_numbers == {"order": "b.orders"}
+    assert read_changes({"a": idle, "b": written})["lines"].id_tables == {"order": "b.orders"}

@@ -102,8 +102,8 @@ def test_only_committed_changes_are_read(disk: PeerDisk, tmp_path: Path, journal
         with closing(sqlite3.connect(disk.volatile / "tmp/new")) as new:
             new.execute("CREATE TABLE log AS SELECT 1.5 AS line")
         assert sqlite_files.read(disk, AskSqlite(0, since), tmp_path).changes == {
-            "users": TableChanges(added=[{"id": 1, "photo": "\\xff00"}], key=["id"], row_numbers={"id": "users"}),
-            "a b": TableChanges(added=[{"n": 7, "admin": None}], key=["n"], row_numbers={"admin": "users"}),
+            "users": TableChanges(added=[{"id": 1, "photo": "\\xff00"}], key=["id"], id_tables={"id": "users"}),
+            "a b": TableChanges(added=[{"n": 7, "admin": None}], key=["n"], id_tables={"admin": "users"}),
             "search": TableChanges(added=[{"body": "word"}]),
             "data:log": TableChanges(removed=[{"line": "old"}], added=[{"line": "same"}]),
             "/tmp/new:log": TableChanges(added=[{"line": 1.5}]),

@@ -130,8 +130,11 @@ def declared_goals(sources: Iterable[str]) -> Iterator[dict[str, Any]]:
 
 
 @lru_cache(maxsize=16_384)
-def _goal_calls(path: str, _version: int) -> list[tuple[str, str]]:
-    """Guess the goals of a file from the names of the functions that it calls. Return their functions and messages."""
+def _goal_calls(path: str, _changed_at_ns: int) -> list[tuple[str, str]]:
+    """Guess the goals of a file from the names of the functions that it calls. Return their functions and messages.
+
+    `_changed_at_ns` is only part of the cache key.
+    """
     try:
         source = Path(path).read_bytes()
         if b"antithesis" not in source:

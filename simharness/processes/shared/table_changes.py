@@ -25,8 +25,9 @@ class TableChanges(msgspec.Struct, frozen=True, kw_only=True):
     added: list[TableRow] = []
     key: list[str] = []
     """The columns of the primary key, if it has one."""
-    row_numbers: dict[str, str] = {}
-    """Maps each column that holds a generated id to the table that generates it, according to the database's catalogue."""
+    id_tables: dict[str, str] = {}
+    """From the database's catalogue: maps each foreign key to the table whose primary key it holds, in the end.
+    A primary key that the database generates maps to its own table."""
 
 
 State = dict[str, TableChanges]
@@ -56,8 +57,8 @@ def read_changes(readers: Mapping[str, StateReader]) -> State:
     for label, reader in readers.items():
         qualified_names = {table: f"{label}.{table}" for table in used_names}
         for table, rows in reader.changes().items():
-            owners = {column: qualified_names.get(owner, owner) for column, owner in rows.row_numbers.items()}
-            state[qualified_names.get(table, table)] = msgspec.structs.replace(rows, row_numbers=owners)
+            owners = {column: qualified_names.get(owner, owner) for column, owner in rows.id_tables.items()}
+            state[qualified_names.get(table, table)] = msgspec.structs.replace(rows, id_tables=owners)
         used_names += [*state, *reader.tables]
     return state
 

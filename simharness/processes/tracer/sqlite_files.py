@@ -35,13 +35,13 @@ _DatabaseCopy = dict[str, bytes]
 
 
 class _Table(NamedTuple):
-    """The contents of a table. `key` and `row_numbers` are read only for the new version of a changed table."""
+    """The contents of a table. `key` and `id_tables` are read only for the new version of a changed table."""
 
     columns: Sequence[str] = ()
     rows: Sequence[tuple[Any, ...]] = ()
     key: Sequence[str] = ()
     """The columns of the primary key."""
-    row_numbers: Mapping[str, str] = {}
+    id_tables: Mapping[str, str] = {}
     """For each column that holds rowids, the table that assigns them."""
 
 
@@ -149,18 +149,16 @@ def _read_table(db: sqlite3.Connection, name: str, before: Mapping[str, _Table] 
         return table
     if table == before.get(name):
         return before[name]
-    row_numbers = {column: owner for column in columns if (owner := _rowid_source(db, name, column))}
-    return table._replace(key=_primary_key(db, name), row_numbers=row_numbers)
+    id_tables = {column: owner for column in columns if (owner := _id_table(db, name, column))}
+    return table._replace(key=_primary_key(db, name), id_tables=id_tables)
 
 
 def _primary_key(db: sqlite3.Connection, table: str) -> list[str]:
     return [column for (column,) in db.execute("SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk", [table])]
 
 
-def _rowid_source(
-    db: sqlite3.Connection, table: str, column: str, seen: tuple[tuple[str, str], ...] = ()
-) -> str | None:
-    """Return the table whose rowids a column holds, if any, following chains of foreign keys.
+def _id_table(db: sqlite3.Connection, table: str, column: str, seen: tuple[tuple[str, str], ...] = ()) -> str | None:
+    """Return the value of `TableChanges.id_tables` for a column, if any, following chains of foreign keys.
 
     `seen` has the (table, column) pairs visited so far, because foreign keys can form a cycle.
     """
@@ -172,12 +170,13 @@ def _rowid_source(
         # A foreign key without a target column refers to the parent's primary key.
         targets = [target] if target else _primary_key(db, parent)[position:]
         if targets:
-            return _rowid_source(db, parent, targets[0], (*seen, (table, column)))
+            return _id_table(db, parent, targets[0], (*seen, (table, column)))
     if [name.lower() for name in _primary_key(db, table)] != [column.lower()]:
         return None
     # Each primary key has an index, unless it is an alias of the rowid.
     key_indexes = db.execute("SELECT 1 FROM pragma_index_list(?) WHERE origin = 'pk'", [table]).fetchall()
-    return None if key_indexes else table
+    is_referenced = bool(seen)
+    return table if is_referenced or not key_indexes else None
 
 
 def _quoted(name: str) -> str:
@@ -203,10 +202,8 @@ def _compare_tables(files: Mapping[str, _Versions]) -> SqliteReply:
             removed = _rows_only_in(old, new)
             added = _rows_only_in(new, old)
             if removed or added:
-                row_numbers = {column: labels.get(owner, owner) for column, owner in table.row_numbers.items()}
-                state[labels[name]] = TableChanges(
-                    removed=removed, added=added, key=[*table.key], row_numbers=row_numbers
-                )
+                id_tables = {column: labels.get(owner, owner) for column, owner in table.id_tables.items()}
+                state[labels[name]] = TableChanges(removed=removed, added=added, key=[*table.key], id_tables=id_tables)
     return SqliteReply(changes=state, tables=names)
 
 

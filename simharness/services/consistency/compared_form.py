@@ -49,6 +49,7 @@ class Masker:
         self._masks: dict[ValuePath, Mask] = {}
         for mask in noise:
             if isinstance(mask, Mask) and self._masks.setdefault(mask.path, mask) != mask:
+                # The runs disagree, so the values are not always close times, or not always ids of one table.
                 self._masks[mask.path] = Mask(mask.path, MaskKind.OTHER)
         samples = [sample for sample in noise if isinstance(sample, RowSample)]
         noisy_rows = {(sample.path, sample.key) for sample in samples if not sample.is_stable}
@@ -76,7 +77,8 @@ class Masker:
         for column, value in row.written.items():
             path = (table, column)
             is_stable = bool(row.old) and (path, row.key) in self._stable_rows
-            is_id = path in self._masks and self._masks[path].kind is MaskKind.ID  # those of SQLite only look stable
+            # SQLite assigns the same ids in every serial run, but a race may swap them.
+            is_id = path in self._masks and self._masks[path].kind is MaskKind.ID
             if is_id or not is_stable:
                 compared[column] = self._compared(path, value)
         return compared

@@ -42,6 +42,7 @@ def are_isomorphic(first: nx.Graph, second: nx.Graph, colours: Colours) -> bool:
         if counts != Counter(refined[node] for node in second):
             return False
 
+    # `refined` is now the last colouring, which is stable.
     # A node with its own colour has found its partner. Its edges are right, since they have shaped the colours.
     first_parts = _components(first, [node for node in first if counts[refined[node]] > 1])
     second_parts = _components(second, [node for node in second if counts[refined[node]] > 1])

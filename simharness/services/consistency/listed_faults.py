@@ -46,14 +46,14 @@ def further_faults(runs: SerialRuns, position: int, tried: TrialFault, visits: S
     if tried.kind != "lose_reply":
         return []
     lost_replies = _faults_at_durable_writes(runs, position, "lose_reply")
-    is_first_or_last = tried not in lost_replies[1:-1]
-    if not is_first_or_last and has_given_up(tried, visits):
+    is_middle_write = tried in lost_replies[1:-1]
+    if is_middle_write and has_given_up(tried, visits):
         return []
     return [fault for fault in _crashes_and_lost_requests(runs, position) if fault.is_at_point_of(tried)]
 
 
 def has_given_up(lost_reply: TrialFault, visits: Sequence[Visit]) -> bool:
-    """Tell whether no service has written anything between a lost reply and the retry of the test's client."""
+    """Tell whether the test's client has retried, and nothing was written between the lost reply and that retry."""
     request_under_test = _first_request_of_test(visits).interaction.site
     is_after_lost_reply = False
     for visit in visits:

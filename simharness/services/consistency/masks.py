@@ -109,17 +109,15 @@ def learn_masks(first: State, second: State) -> Iterator[Noise]:
     """Yield the masks for two fault-free runs of the same requests."""
     first_ids = new_ids(first)
     second_ids = new_ids(second)
+    with_generated_ids = [table for table in first_ids if first[table].key[0] in first[table].id_tables]
     for table, changes in first.items():
-        # The catalogue says which columns hold generated ids. They need not vary: those of SQLite never do.
-        declared = {
-            (table, column): Mask((table, column), MaskKind.ID, owner)
-            for column, owner in changes.row_numbers.items()
-            if owner in first_ids
+        declared: dict[ValuePath, Mask] = {
+            (table, column): Mask((table, column), MaskKind.ID, owner) for column, owner in changes.id_tables.items()
         }
-        yield from declared.values()
+        # Generated ids are masked even if they do not vary, because those of SQLite never do.
+        yield from (mask for mask in declared.values() if mask.ids_of in with_generated_ids)
         for variation in _variations(table, changes, second.get(table, UNCHANGED)):
-            if variation.path not in declared:
-                yield _mask_of(variation, first_ids, second_ids)
+            yield declared.get(variation.path) or _mask_of(variation, first_ids, second_ids)
         yield from _row_samples(table, changes, second.get(table, UNCHANGED))
 
 
@@ -244,12 +242,12 @@ def _as_number(value: Any) -> Fraction:
     return Fraction(_NUMBERS.create_decimal(value))
 
 
-def increase(state: State, path: ValuePath) -> Fraction:
-    """Return by how much updates have raised the sum of a number; 0 for other values, row numbers and tables with inserts."""
+def increases(state: State, path: ValuePath) -> list[Fraction]:
+    """Return by how much a number has changed in each row. Empty for other values, ids and tables with inserts."""
     table, *steps = path
     changes = state.get(str(table), UNCHANGED)
-    if steps[0] in changes.row_numbers:
-        return Fraction()
+    if steps[0] in changes.id_tables:
+        return []
 
     def number_in(row: TableRow) -> Fraction:
         value: Any = row
@@ -258,12 +256,19 @@ def increase(state: State, path: ValuePath) -> Fraction:
         return _as_number(value)
 
     with suppress(KeyError, TypeError, ValueError, ArithmeticError):
-        return sum((number_in(change.new) - number_in(change.old) for change in row_changes(changes)), Fraction())
-    return Fraction()
+        return [number_in(change.new) - number_in(change.old) for change in row_changes(changes)]
+    return []
 
 
 def adds_up(once: State, twice: State, path: ValuePath) -> bool:
-    """Tell whether a second request moves a number as far as the first, apart from rounding."""
-    step = increase(once, path)
-    deviation = abs(increase(twice, path) - 2 * step)
-    return deviation < abs(step) * _ROUNDING_TOLERANCE
+    """Tell whether a second request moves a number as far as the first, apart from rounding.
+
+    Gains and losses count separately, because a transfer does not change the sum.
+    """
+    steps = increases(once, path)
+    totals = increases(twice, path)
+    gained = sum(step for step in steps if step > 0)
+    lost = sum(step for step in steps if step < 0)
+    deviation = abs(sum(total for total in totals if total > 0) - 2 * gained)
+    deviation += abs(sum(total for total in totals if total < 0) - 2 * lost)
+    return deviation < (gained - lost) * _ROUNDING_TOLERANCE

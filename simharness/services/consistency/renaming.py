@@ -8,6 +8,9 @@ A *place* is one masked value in one row. A *link* joins the places that have th
 A state is then a graph, and a renaming exists if the graphs of two states are isomorphic:
 
     row of accounts -- place signs_with -- link 9 -- place id -- row of api_keys
+
+Some masked values are in no link, and so are not compared at all: a token that occurs only once, a
+word or number of fewer than six characters that is not an id, and a time with random jitter.
 """
 
 import re
@@ -27,7 +30,7 @@ from simharness.simulator.process_formats.consistency import RowDifference
 
 _WORD: Final = re.compile(r"(?<![\w-])(?<!\d\.)[\w-]{6,}")
 """A token, which may be part of a URL or a message. Shorter words and fractions of seconds are often equal by chance."""
-_NUMBERING: Final = re.compile(r"(?<!\d)\d{1,3}(?:[-_]\d{1,3})*$")
+_NUMBERING: Final = re.compile(r"(?<=[A-Za-z])[-_]?\d{1,3}(?:[-_]\d{1,3})*$")
 """The end of a word such as `worker-2`. It does not matter whether the same worker or thread has written two rows."""
 
 
@@ -66,7 +69,15 @@ class _Name(NamedTuple):
     scope: str | ValuePath | None = None
     """Ids are equal only within one scope: their table or, if that is unknown, their path. Tokens have none."""
     is_old: bool = False
-    """Whether it existed before the requests, so that it cannot be renamed."""
+    """Whether it cannot be renamed: an id that no inserted row has, or a token that an updated or deleted row had."""
+
+
+class _Link(NamedTuple):
+    """A text can have any number of random words, so all names with the same places form one link."""
+
+    label: Hashable
+    """Equal for the links of two states that a renaming may map to each other."""
+    places: tuple[_Place, ...]
 
 
 def wrong_links(actual: ComparedState, expected: ComparedState) -> Iterator[RowDifference]:
@@ -77,6 +88,7 @@ def wrong_links(actual: ComparedState, expected: ComparedState) -> Iterator[RowD
     expected_graph = _graph_of(expected, old_words)
     surplus, missing = _unmatched_places(actual_graph, expected_graph)
     for place in surplus:
+        # The compared rows are equal, so both graphs have equally many places with each label.
         partner = next(other for other in missing if other.label == place.label)
         missing.remove(partner)
         table, column = place.masked.mask.name
@@ -103,14 +115,27 @@ def _graph_of(state: ComparedState, old_words: set[str]) -> nx.Graph:
                 for name in _names(place.masked, ids, old_words):
                     places_by_name[name].append(place)
 
-    # A text can have any number of random words, so all names with the same places form one link.
     for name, places in places_by_name.items():
-        if name.is_old or _is_link(places):
-            label = f"old {name.text}" if name.is_old else "new"
-            link = (label, tuple(places))
-            graph.add_node(link, label=label)
-            graph.add_edges_from((link, place) for place in places)
+        for link in _links(name, places):
+            graph.add_node(link, label=link.label)
+            graph.add_edges_from((link, place) for place in link.places)
     return graph
+
+
+def _links(name: _Name, places: list[_Place]) -> list[_Link]:
+    """Return the links between the places that have a name."""
+    if name.is_old:
+        return [_Link(name.text, tuple(places))]
+    if any(place.masked.mask.kind is not MaskKind.OTHER for place in places):
+        return [_Link(None, tuple(places))] if len(places) > 1 else []
+    # Two requests may write this value by chance. So it only counts at which paths it occurs, and not in which rows.
+    paths = frozenset(_without_table(place.masked.mask.path) for place in places)
+    return [_Link(paths, (place,)) for place in places] if len(paths) > 1 else []
+
+
+def _without_table(path: ValuePath) -> ValuePath:
+    """Make the paths in two responses comparable. Each request has its own table for its response."""
+    return path[1:]
 
 
 def _places(row: _Row, value: object, label: tuple[str, ...]) -> Iterator[_Place]:
@@ -128,30 +153,25 @@ def _places(row: _Row, value: object, label: tuple[str, ...]) -> Iterator[_Place
 
 def _names(masked: Masked, ids: Mapping[str, set[str]], old_words: set[str]) -> list[_Name]:
     mask = masked.mask
+    tokens = [_Name(word, is_old=word in old_words) for word in dict.fromkeys(_words(masked.value))]
     if mask.kind is not MaskKind.ID:
-        return [_Name(word, is_old=word in old_words) for word in dict.fromkeys(_words(masked.value))]
+        return tokens
     text = str(masked.value)
     if mask.ids_of is None:
-        return [_Name(text, scope=mask.path[1:])]  # each request has its own table for responses
-    return [_Name(text, scope=mask.ids_of, is_old=text not in ids.get(mask.ids_of, ()))]
+        return [_Name(text, scope=_without_table(mask.path))]
+    id_name = _Name(text, scope=mask.ids_of, is_old=text not in ids.get(mask.ids_of, ()))
+    # A UUID is a token too, so that it is found in a URL. An integer is not, since two tables may have the same ids.
+    return [id_name] if isinstance(masked.value, int) else [id_name, *tokens]
 
 
 def _words(value: object) -> Iterator[str]:
-    """Yield the words of all strings in a value that could be tokens."""
+    """Yield the words and integers in a value that could be tokens."""
     if isinstance(value, dict | list):
         for item in value.values() if isinstance(value, dict) else value:
             yield from _words(item)
-    elif isinstance(value, str) and unix_seconds(value) is None:
-        for word in _WORD.findall(value):
+    elif isinstance(value, str | int) and unix_seconds(value) is None:
+        for word in _WORD.findall(str(value)):
             yield _NUMBERING.sub("", word)
-
-
-def _is_link(places: Sequence[_Place]) -> bool:
-    """Tell whether several places share a name, and not by chance."""
-    masks = [place.masked.mask for place in places]
-    paths_without_table = {mask.path[1:] for mask in masks}  # each request has its own table for responses
-    is_chance = len(paths_without_table) == 1 and all(mask.kind is MaskKind.OTHER for mask in masks)
-    return len(places) > 1 and not is_chance
 
 
 def _unmatched_places(actual: nx.Graph, expected: nx.Graph) -> tuple[list[_Place], list[_Place]]:
@@ -190,7 +210,8 @@ def _describe_links(place: _Place, graph: nx.Graph) -> str:
     others = list(dict.fromkeys(other for link in links for other in graph[link] if other is not place))
     value = shown(place.masked)
     if not others:
-        return f"{value}, in no other changed value"
+        is_at_other_path = any(isinstance(link.label, frozenset) for link in links)
+        return f"{value}, as in {'another' if is_at_other_path else 'no other'} changed value"
     first = others[0]
     columns = ", ".join(f"{name}={shown(column)}" for name, column in first.row.columns.items())
     more = f" and {len(others) - 1} more" if len(others) > 1 else ""

@@ -22,7 +22,7 @@ from simharness.services.consistency.masks import (
     MaskKind,
     Noise,
     adds_up,
-    increase,
+    increases,
     learn_masks,
     learn_unshifted_ids,
 )
@@ -237,7 +237,7 @@ def _refuse_unrepeatable_request(runs: SerialRuns, position: int) -> None:
 
 def _is_counter(runs: SerialRuns, position: int, mask: Noise) -> bool:
     """Tell whether a request adds a fixed amount to a number. With random test data, a mask would hide its lost updates."""
-    if not increase(runs.alone(position).first.state, mask.path):
+    if not any(increases(runs.alone(position).first.state, mask.path)):
         return False
     for variation in (Variation.NONE, Variation.OTHER_SEED):
         once = runs.serial(Order.of(position), variation).first.state

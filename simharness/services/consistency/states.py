@@ -15,7 +15,7 @@ UNCHANGED: Final = TableChanges()
 
 _CANONICAL: Final = json.JSONEncoder(sort_keys=True, ensure_ascii=False)
 IdsByTable = dict[str, set[str]]
-"""The ids are decimal strings, because JSON may have them in either form."""
+"""The ids are strings, because JSON may have a number in either form."""
 
 
 class RowChange(NamedTuple):
@@ -50,16 +50,15 @@ def row_changes(changes: TableChanges) -> Iterator[RowChange]:
 
 
 def new_ids(state: State) -> IdsByTable:
-    """Return the integer keys of the inserted rows. A key that refers to another table is not a new id."""
+    """Return the keys of the inserted rows. A key that refers to another table is not a new id."""
     ids: IdsByTable = {}
     for table, changes in state.items():
         if len(changes.key) != 1:
             continue
         (column,) = changes.key
-        keys = [change.new.get(column) for change in row_changes(changes) if not change.old]
-        numbers = {str(key) for key in keys if isinstance(key, int)}
-        if numbers and changes.row_numbers.get(column, table) == table:
-            ids[table] = numbers
+        keys = {str(change.new[column]) for change in row_changes(changes) if not change.old and column in change.new}
+        if keys and changes.id_tables.get(column, table) == table:
+            ids[table] = keys
     return ids
 
 
@@ -73,6 +72,9 @@ def without_ignored(state: State, ignore: Sequence[str]) -> State:
         kept = ({name: _decoded(value) for name, value in row.items() if is_kept(f"{table}.{name}")} for row in rows)
         return Counter(map(json.dumps, kept))
 
+    def has_kept_ids(table: str) -> bool:
+        return is_kept(table) and all(is_kept(f"{table}.{column}") for column in state.get(table, UNCHANGED).key)
+
     remaining: State = {}
     for table in filter(is_kept, state):
         old = count_rows(table, state[table].removed)
@@ -80,7 +82,9 @@ def without_ignored(state: State, ignore: Sequence[str]) -> State:
         if old != new:  # an update of only ignored columns is no change
             removed = [json.loads(row) for row in (old - new).elements()]
             added = [json.loads(row) for row in (new - old).elements()]
-            remaining[table] = replace(state[table], removed=removed, added=added)
+            # A reference to an ignored table is only noise, since we no longer know which of its ids are new.
+            id_tables = {column: owner for column, owner in state[table].id_tables.items() if has_kept_ids(owner)}
+            remaining[table] = replace(state[table], removed=removed, added=added, id_tables=id_tables)
     return remaining
 
 

@@ -74,10 +74,12 @@ def after_trial(runs: SerialRuns, trial: ConsistencyTrial, visits: Sequence[Visi
         return findings
 
     is_root = len(set(order.requests)) == 1
+    has_races = trial.is_race
     if is_root:
         add_request_findings(findings, runs, order.start)
-    # Races on a server with one thread could not fail. The check is then vacuous, and says so.
-    has_races = trial.is_race and all(findings.overlaps.values())
+        # Races on a server with one thread could not fail. The check is then vacuous, and says so.
+        is_single_threaded = False in findings.overlaps.values()
+        has_races = trial.is_race and not is_single_threaded
     if is_root and has_races:
         findings.trials += _races_with_earlier_requests(runs, order.start)
     if is_root and runs.options.faults and _writes(runs, order.start):
@@ -86,7 +88,8 @@ def after_trial(runs: SerialRuns, trial: ConsistencyTrial, visits: Sequence[Visi
     if has_races and any(_writes(runs, position) for position in order.requests):
         findings.trials += _races_with_holds(runs, order)
         findings.uncompared_bodies += _uncompared_bodies(runs, order, masks)
-        _add_dependent_race(findings, runs, order)
+        if _needs_requests_between(runs, order):
+            _add_dependent_race(findings, runs, order)
     return findings
 
 
@@ -119,15 +122,12 @@ def _uncompared_bodies(runs: SerialRuns, order: Order, masks: Sequence[Mask]) ->
 
 
 def _add_dependent_race(findings: CheckFindings, runs: SerialRuns, order: Order) -> None:
-    """If the later request depends on the requests between the two, race the pair again after those.
+    """Race a pair again after the requests between the two. If it has already run that way in vain, report a gap.
 
     In "order, pay, order, pay", the second payment is refused without the second order. So the race of
     the two payments tests nothing, unless that order is sent first, as a *prelude*.
     """
     earlier, later = order.requests
-    has_requests_between = earlier + 1 < later
-    if not has_requests_between or _later_acts_as_in_test(runs, order):
-        return
     if not order.prelude:
         findings.trials.append(_listed(runs, Order.of(earlier, later, has_prelude=True), _AT_THE_SAME_TIME))
         return
@@ -140,15 +140,17 @@ def _add_dependent_race(findings: CheckFindings, runs: SerialRuns, order: Order)
         findings.gaps.append(f"{runs.trial(order).title}, which needs a request between them that needs the first")
 
 
-def _later_acts_as_in_test(runs: SerialRuns, order: Order) -> bool:
-    """Tell whether the later request of a pair gets the same answer, and changes the same tables, as in the test."""
-    _, later = order.requests
+def _needs_requests_between(runs: SerialRuns, order: Order) -> bool:
+    """Tell whether the later request of a pair gets another answer, or changes fewer tables, than in the test."""
+    earlier, later = order.requests
+    if later <= earlier + 1:
+        return False
     in_test = runs.alone(later)
     in_pair = runs.serial(order)
-    has_same_answer = answer_text(in_pair.last_answer) == answer_text(in_test.first_answer)
+    has_other_answer = answer_text(in_pair.last_answer) != answer_text(in_test.first_answer)
     before = in_pair.first.state
     after = in_pair.last.state
-    return has_same_answer and all(before.get(table) != after.get(table) for table in in_test.first.state)
+    return has_other_answer or any(before.get(table) == after.get(table) for table in in_test.first.state)
 
 
 def _writes(runs: SerialRuns, position: int) -> bool:

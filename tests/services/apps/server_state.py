@@ -35,7 +35,7 @@ def check_ids(system, app, serial_type):
         "insert into pages values (default); insert into authors values (default); insert into notes (loose) values (1)"
     )
     changes = reader.changes()
-    assert changes["notes"].row_numbers == {"post": "pages", "author": "authors"}, changes
+    assert changes["notes"].id_tables == {"post": "pages", "author": "authors", "code": "codes"}, changes
     assert len({1, changes["pages"].added[0]["id"], changes["authors"].added[0]["id"]}) == 3, changes
 
 
@@ -65,9 +65,9 @@ def check_common_cases(system, connect, lock):
             removed=[{"id": 1, "price": 1.5, "t": None, "r": "a"}, fourth],
             added=[{"id": 1, "price": "12345678901234567890.01", "t": {"a": [1]}, "r": "é😀"}, fourth | {"t": "null"}],
             key=["id"],
-            row_numbers={"id": "items"},
+            id_tables={"id": "items"},
         ),
-        "unused": TableChanges(added=[{"id": unused_id}], key=["id"], row_numbers={"id": "unused"}),
+        "unused": TableChanges(added=[{"id": unused_id}], key=["id"], id_tables={"id": "unused"}),
         odd: TableChanges(removed=[{odd: 1}] * 2, added=[{odd: 2}]),
         "emptied": TableChanges(removed=[{"n": 1}]),
         "dropped": TableChanges(removed=[{"n": 1}]),
@@ -121,7 +121,7 @@ def mariadb(world):
     )
     row = {"n": 15, "b": "\\x00ff", "f": 5, "l": "é", "g": "λ", "u": uuid, "d": "2020-01-02"}
     changes = reader.changes()
-    plain = TableChanges(added=[{"id": 8}], key=["id"], row_numbers={"id": "plain"})
+    plain = TableChanges(added=[{"id": 8}], key=["id"], id_tables={"id": "plain"})
     assert changes == {"parts": TableChanges(added=[row]), "plain": plain}, changes
     app("""create table close (f float, t text, p point);
         insert into close values (1234567, '', point(1, 2)), (0, 'a', null), (0, null, null)""")

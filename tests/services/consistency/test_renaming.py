@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from simharness.processes.shared.table_changes import State, TableChanges
 from simharness.services.consistency.differences import differences
 from simharness.services.consistency.masks import Mask, MaskKind, learn_masks
+from simharness.services.consistency.states import without_ignored
 from tests.benchmarks.generated_apps import Outcome, Schema, judge_pairs
 from tests.services.consistency.test_states import subjects
 
@@ -104,12 +105,12 @@ def test_an_id_of_sqlite_is_renamed_although_no_run_varies_it() -> None:
     def state(live_key: int, signs_with: int) -> State:
         keys = [{"id": number, "is_live": number == live_key} for number in (2, 3)]
         return {
-            "keys": TableChanges(added=keys, key=["id"], row_numbers={"id": "keys"}),
+            "keys": TableChanges(added=keys, key=["id"], id_tables={"id": "keys"}),
             "accounts": TableChanges(
                 removed=[{"id": 1, "key": 1}],
                 added=[{"id": 1, "key": signs_with}],
                 key=["id"],
-                row_numbers={"key": "keys"},
+                id_tables={"key": "keys"},
             ),
         }
 
@@ -124,6 +125,26 @@ def test_a_token_is_followed_into_a_text(mailed: str, found: list[str]) -> None:
 
     masks = learn_masks(state(ONE, ONE), state(TWO, TWO))
     assert sorted(subjects(state(THREE, mailed), state(ONE, ONE), masks)) == sorted(found)
+
+
+@pytest.mark.parametrize(("one", "other"), [(ONE, TWO), (482_913, 771_204)])
+def test_a_value_that_two_requests_may_share_must_still_be_stored(one, other) -> None:
+    def state(stored: list, returned: list) -> State:
+        return inserted(codes=[{"code": code} for code in stored], responses=[{"body": code} for code in returned])
+
+    masks = [Mask(("codes", "code")), Mask(("responses", "body"))]
+    serial = state([one, one], [one, one])
+    assert not differences(state([one, other], [one, other]), serial, masks)
+    assert subjects(state([one, one], [one, other]), serial, masks) == ["responses.body"]
+
+
+@pytest.mark.parametrize(("ignore", "found"), [([], ["orders.customer"]), (["customers"], [])])
+def test_a_foreign_key_to_an_unchanged_row_is_compared_exactly(ignore: list[str], found: list[str]) -> None:
+    def state(customer: str) -> State:
+        orders = TableChanges(added=[{"customer": customer}], id_tables={"customer": "customers"})
+        return without_ignored({"orders": orders}, ignore)
+
+    assert subjects(state(THREE), state(ONE), learn_masks(state(ONE), state(TWO))) == found
 
 
 def test_a_replaced_token_is_not_a_new_one() -> None:
@@ -143,6 +164,7 @@ def test_a_replaced_token_is_not_a_new_one() -> None:
     [
         (ONE, TWO, MaskKind.TOKEN, False),
         ("482913", "071455", MaskKind.TOKEN, False),
+        ("482-913", "071-455", MaskKind.TOKEN, False),
         (ONE, TWO, MaskKind.OTHER, True),
         ("celery@worker-1", "celery@worker-2", MaskKind.TOKEN, True),
         ("ThreadPoolExecutor-0_0", "ThreadPoolExecutor-1_12", MaskKind.TOKEN, True),

@@ -76,6 +76,11 @@ def test_a_counter_moves_by_the_same_amount_each_time(values, is_counter) -> Non
     assert adds_up(change(before, once), change(before, twice), ("t", "n")) == is_counter
 
 
+def test_a_transfer_is_a_counter_although_the_sum_stays() -> None:
+    before, once, twice = [[{"id": 1, "n": 50 - moved}, {"id": 2, "n": 70 + moved}] for moved in (0, 10, 20)]
+    assert adds_up(change(before, once), change(before, twice), ("t", "n"))
+
+
 def test_no_mask_explains_another_number_of_rows() -> None:
     one, two = change([], [{"id": 1}]), change([], [{"id": 2}, {"id": 3}])
     assert (list(learn_masks(one, two)), unstable_tables(one, two, [Mask(("t", "id"))])) == ([], ["t"])
