@@ -22,7 +22,7 @@ from simharness.live.channel import ActivityKind, ActivityReport, HaltReport, Se
 from simharness.live.datagrams import Envelope, frame, unframe
 from simharness.live.node_process import NodeProcess
 from simharness.simulator.disk.real import RealDisk
-from simharness.simulator.engine.records import delivered_event, records_sizes, sent_event
+from simharness.simulator.engine.records import delivered_event, left_to_engine, requested_events, sent_event
 from simharness.simulator.hosts.host import (
     Action,
     Clock,
@@ -77,7 +77,7 @@ class PeerProcess(NodeProcess):
         self._codec = kind.codec
         self._evidence_tags = kind.evidence_tags
         """The message types whose delivery is recorded as an event."""
-        self._records_sizes = records_sizes(setup.scenario, kind)
+        self._message_events = left_to_engine(requested_events(setup.scenario), kind)
         self._host = kind.new(
             HostContext(
                 host_id=self.id,
@@ -184,7 +184,7 @@ class PeerProcess(NodeProcess):
         except ValueError as error:
             detail = f"{len(data)} bytes from {source}: {error}"
             raise EngineAbort(rule="undecodable-message", detail=detail, host_id=self.id, at_ns=now_ns) from None
-        if wire.tag in self._evidence_tags:
+        if wire.tag in self._evidence_tags or "Delivered" in self._message_events:
             byte_len = len(wire.payload) + self._codec.frame_overhead(wire.tag)
             self.record(now_ns, self.id, "engine", delivered_event(source, self.id, wire, byte_len, sent_ns))
         self.deliver(Received(message, source), now_ns)
@@ -236,7 +236,7 @@ class PeerProcess(NodeProcess):
 
     def _send(self, send: Send, now_ns: int) -> None:
         wire = send.wire or self._codec.encode(send.message)
-        if self._records_sizes:
+        if "MessageSent" in self._message_events:
             self.record(now_ns, self.id, "engine", sent_event(send.to, wire))
         data = frame(*wire)
         self._report_activity(now_ns, "sent", send.to, data)

@@ -34,6 +34,11 @@ WHEEL_LIBRARY = f"{PACKAGE}_library/"
 WHEEL_COMMIT = f"{PACKAGE}_commit.txt"
 
 
+def is_own_module(name: str) -> bool:
+    """Tell whether a module is in this package, including the bundled systems."""
+    return name.startswith("simharness.")
+
+
 def is_harness_file(file: str) -> bool:
     """Tell whether a file is part of the harness. The bundled systems and their properties are code under test."""
     if file.startswith(PYTORCH_PROPERTIES):

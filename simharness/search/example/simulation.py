@@ -30,13 +30,13 @@ from simharness.search.shrink.passes import cut_at, with_assertions
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.checks.templates import Facts
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits, Termination
-from simharness.simulator.engine.records import OPERATION, MutationRecord, Record
+from simharness.simulator.engine.records import OPERATION, MutationRecord, Record, requested_events
 from simharness.simulator.hosts.host import Answer, Host
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.process_formats.interactions import Site
 from simharness.simulator.process_formats.program_events import PROGRAM_STALLED
-from simharness.simulator.run import MemorySink, Run, engine_for, kinds_of
-from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.run import MemorySink, Run, engine_for, kinds_of, simulate
+from simharness.simulator.scenario.assertions import Assertion, worst_outcome
 from simharness.simulator.scenario.mutations import Mutation, Triggered
 from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
 from simharness.support.errors import EngineAbort
@@ -94,6 +94,8 @@ class Simulation:
             base, assertions=assertions, early_terminate_on_all_assertions_resolved=False
         )
         self._declared = declared
+        self._kinds = kinds
+        self._limits = limits
         self.delays = delays
         self._sink = MemorySink()
         self._monitor = SafetyMonitor(self._sink.records)
@@ -349,7 +351,21 @@ class Simulation:
         """
         scenario = self.scenario(name)
         try:
-            return Run(scenario, self._sink.records, self._engine.finish(scenario.duration_ns))
+            return self._with_requested_events(
+                Run(scenario, self._sink.records, self._engine.finish(scenario.duration_ns))
+            )
         except EngineAbort as abort:
             self.abort = abort
             raise
+
+    def _with_requested_events(self, run: Run) -> Run:
+        """Repeat a run if its final assertions request other events than those with which it began.
+
+        A template can add an assertion late, and a failure removes all the other assertions.
+        """
+        if requested_events(run.scenario) == requested_events(self._base):
+            return run
+        repeated = simulate(run.scenario, self._kinds, limits=self._limits)
+        if self._failed_assertion is not None and worst_outcome(repeated.verdicts) != "Fail":
+            return run  # nondeterministic code must not lose its failure
+        return repeated

@@ -5,7 +5,6 @@ the parameters from the scenario, and creates a `Checker` (see `checker.py`) tha
 """
 
 from collections.abc import Iterator
-from typing import ClassVar
 
 from simharness.simulator.checks.checker import (
     Checker,
@@ -34,7 +33,12 @@ class MessageSizeBounded(SafetyAssertion, frozen=True, kw_only=True, tag="messag
     message_kind: str
     max_bytes: int
 
-    reads_message_sizes: ClassVar[bool] = True
+    def may_read(self, event_kind: str) -> bool:
+        """Request the sent messages.
+
+        :meta private:
+        """
+        return event_kind == "MessageSent"
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run.

@@ -50,6 +50,13 @@ class EventCount(SafetyAssertion, frozen=True, kw_only=True, tag="event_count"):
         elif complete and low is not None and high is not None and low > high:
             yield "min", f"min {low} exceeds max {high}"
 
+    def may_read(self, event_kind: str) -> bool:
+        """Request the events that are counted.
+
+        :meta private:
+        """
+        return event_kind == self.event_kind
+
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run.
 
@@ -71,6 +78,13 @@ class EventRate(SafetyAssertion, frozen=True, kw_only=True, tag="event_rate"):
     event_kind: str
     window_ns: int
     max_per_window: int
+
+    def may_read(self, event_kind: str) -> bool:
+        """Request the events that are counted.
+
+        :meta private:
+        """
+        return event_kind == self.event_kind
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run.

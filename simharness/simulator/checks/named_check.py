@@ -21,6 +21,7 @@ from simharness.simulator.scenario_files.named_check import import_check
 from simharness.support.code_reference import reference_of
 from simharness.support.errors import ArgumentError, InputError
 from simharness.support.interrupts import is_interrupt
+from simharness.support.own_package import is_own_module
 from simharness.support.process_state import side_effects_limited
 from simharness.support.run_context.checker_results import CheckerResults, mark_read
 from simharness.support.safe_repr import describe_exception, shown
@@ -29,7 +30,7 @@ MAX_EVIDENCE = 32
 
 
 class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None):
-    """A reference to a user's code, with parameters. The code is not imported before a run is judged."""
+    """A reference to a user's code, with parameters. The code is not imported before a run starts."""
 
     kind: str
     parameters: dict[str, Any] = msgspec.field(default_factory=dict)
@@ -44,6 +45,14 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
         """Whether the code declares that it is a safety check or a `SafetyAssertion`."""
         code = import_check(self.kind)
         return issubclass(code, SafetyAssertion) if isinstance(code, type) else getattr(code, SAFETY_MARK)
+
+    def may_read(self, event_kind: str) -> bool:
+        """Ask the class. A user's function may read any event."""
+        code = import_check(self.kind)
+        if not isinstance(code, type):
+            return not is_own_module(code.__module__)
+        assertion: Assertion = msgspec.convert(self.parameters, code)
+        return assertion.may_read(event_kind)
 
     def code_references(self) -> tuple[str, ...]:
         """Return the check, unless an installed package has registered it."""

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 from simharness.simulator.disk.interface import CrashableDisk, DiskFullError, PowerLostError, SyncFailedError
 from simharness.simulator.engine.clocks import ACCURATE_CLOCK, WallClock, WallClockHost
 from simharness.simulator.engine.execution import DeliveryObserver
-from simharness.simulator.engine.records import records_sizes
+from simharness.simulator.engine.records import left_to_engine
 from simharness.simulator.hosts.host import Clock, Host, HostContext
 from simharness.simulator.hosts.idle_ticks import IdleTicks
 from simharness.simulator.hosts.kind import Kind, accepted_mutations, describe_invalid_host
@@ -128,6 +128,7 @@ class PeerState:
         read_now: Callable[[], int],
         observer: DeliveryObserver | None = None,
         wanted_events: frozenset[str] | None = None,
+        requested_events: frozenset[str] = frozenset(),
     ) -> None:
         self.id = decl.id
         self.decl = decl
@@ -160,7 +161,7 @@ class PeerState:
         self.clock = ACCURATE_CLOCK
         self.accepts = accepted_mutations(kind)  # the kinds of mutations that may be aimed at this peer
         self.evidence = kind.evidence_tags  # the message types whose deliveries are recorded
-        self.sizes_wanted = records_sizes(scenario, kind)  # whether the engine records each send
+        self.message_events = left_to_engine(requested_events, kind)  # the engine records these for each message
         self._observer = observer
         self._read_now = read_now
         self._wanted_events = wanted_events

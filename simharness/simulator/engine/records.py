@@ -94,11 +94,18 @@ _HEAD_BYTES: Final = 20
 """The number of payload bytes in a `Delivered` event."""
 
 
-def records_sizes(scenario: Scenario, kind: Kind) -> bool:
-    """Return whether the engine must record `MessageSent` events on behalf of a host kind."""
-    sizes_are_needed = any(assertion.reads_message_sizes for assertion in scenario.assertions)
-    kind_records_sends = "MessageSent" in (kind.event_kinds or ())
-    return sizes_are_needed and not kind_records_sends
+def requested_events(scenario: Scenario) -> frozenset[str]:
+    """Return which of `MessageSent` and `Delivered` the assertions may read. They are too frequent to record always."""
+    return frozenset(
+        event_kind
+        for event_kind in ("MessageSent", "Delivered")
+        if any(assertion.may_read(event_kind) for assertion in scenario.assertions)
+    )
+
+
+def left_to_engine(event_kinds: frozenset[str], kind: Kind) -> frozenset[str]:
+    """Return the event kinds that the hosts of a kind do not record themselves."""
+    return event_kinds.difference(kind.event_kinds or ())
 
 
 def sent_event(target: str, wire: Wire) -> dict[str, Any]:

@@ -13,6 +13,8 @@ from typing import Any, ClassVar, Literal
 
 import msgspec
 
+from simharness.support.own_package import is_own_module
+
 
 class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
     """A claim about a run that is judged event by event, so it can be decided before the run ends.
@@ -36,8 +38,6 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
         ['Pass', 'Fail']
     """
 
-    reads_message_sizes: ClassVar[bool] = False
-    """Whether the run must record a `MessageSent` event for each message."""
     explains_itself: ClassVar[bool] = False
     """Whether a Fail's note is the whole explanation: a headline, then details.
 
@@ -66,6 +66,14 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
     def is_safety(self) -> bool:
         """Whether a failure in a prefix of a run is a failure of the run, so that the run may end there."""
         return False
+
+    def may_read(self, event_kind: str) -> bool:
+        """Tell whether the checker may read `MessageSent` or `Delivered`, which a run records only on request.
+
+        A user's assertion may read both, unless it overrides this method to make runs faster.
+        """
+        del event_kind
+        return not is_own_module(type(self).__module__)
 
     def code_references(self) -> tuple[str, ...]:
         """Return the `module:name` of any code that the checker imports. That code must lie outside a bundle."""

@@ -5,7 +5,6 @@ constant differs between implementations, so it is measured.
 """
 
 from collections import defaultdict, deque
-from typing import ClassVar
 
 from simharness import NS_PER_MS, Scenario
 from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion, Subscription, int_field
@@ -25,7 +24,9 @@ class LoadBounded(SafetyAssertion, frozen=True, kw_only=True, tag="load_bounded"
     max_messages_factor: int
     max_bytes_factor: int | None = None
 
-    reads_message_sizes: ClassVar[bool] = True
+    def may_read(self, event_kind: str) -> bool:
+        """Request the sent messages."""
+        return event_kind == "MessageSent"
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
