@@ -22,7 +22,13 @@ from simharness.live.channel import ActivityKind, ActivityReport, HaltReport, Se
 from simharness.live.datagrams import Envelope, frame, unframe
 from simharness.live.node_process import NodeProcess
 from simharness.simulator.disk.real import RealDisk
-from simharness.simulator.engine.records import delivered_event, left_to_engine, requested_events, sent_event
+from simharness.simulator.engine.records import (
+    HOST_HALTED,
+    delivered_event,
+    left_to_engine,
+    requested_events,
+    sent_event,
+)
 from simharness.simulator.hosts.host import (
     Action,
     Clock,
@@ -75,6 +81,7 @@ class PeerProcess(NodeProcess):
             self._first_tick_ns = root.host(self.id, "tick_offset").u64() % self._period_ns  # as in the simulator
         self._tag = kind.kind_tag
         self._codec = kind.codec
+        self._kind_records_halt = kind.records_halt
         self._evidence_tags = kind.evidence_tags
         """The message types whose delivery is recorded as an event."""
         self._message_events = left_to_engine(requested_events(setup.scenario), kind)
@@ -216,6 +223,8 @@ class PeerProcess(NodeProcess):
                 case ScheduleTimer():
                     self.schedule(action)
                 case Halt():
+                    if not (self._halted or self._kind_records_halt):
+                        self.record(now_ns, self.id, "engine", {"kind": HOST_HALTED})
                     self._halted = True
                     if in_recv:
                         self._recv_halted = True

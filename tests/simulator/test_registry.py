@@ -9,7 +9,7 @@ from typing import get_args
 import pytest
 
 from simharness.simulator.disk.corruption import FILE_CORRUPTED
-from simharness.simulator.engine.records import CALL_INTERRUPTED, ENGINE_EVENTS
+from simharness.simulator.engine.records import CALL_INTERRUPTED, ENGINE_EVENTS, HOST_HALTED
 from simharness.simulator.plugins import registry
 from simharness.stateful.machine import property_named
 from simharness.support.code_reference import load_reference
@@ -81,7 +81,7 @@ def test_declared_event_kinds_match_the_code() -> None:
 
 def test_what_the_engine_records_is_listed_too() -> None:
     """Engine, network and mutations."""
-    assert set(ENGINE_EVENTS) == {CALL_INTERRUPTED, FILE_CORRUPTED} | recorded(
+    assert set(ENGINE_EVENTS) == {CALL_INTERRUPTED, FILE_CORRUPTED, HOST_HALTED} | recorded(
         *("simulator/engine/engine.py", "simulator/engine/host_runtime.py", "simulator/network/network_events.py"),
         "simulator/engine/records.py",
     )

@@ -16,6 +16,8 @@ from simharness.simulator.scenario.scenario import Scenario
 
 CALL_INTERRUPTED: Final = "CallInterrupted"
 """The event kind for a host that a disk fault crashed in the middle of a call."""
+HOST_HALTED: Final = "HostHalted"
+"""The event kind for a host that has returned `Halt`, unless its kind sets `records_halt`."""
 OPERATION: Final = "Operation"
 """The start or the end of an operation. The engine records those of commands, and hosts record their own."""
 COMMAND_ID: Final = "command "
@@ -30,6 +32,7 @@ ENGINE_EVENTS: Final = (
     "DropOnDelivery",
     "DropOnSend",
     FILE_CORRUPTED,
+    HOST_HALTED,
     "MessageSent",
     "Mutation",
     "RelayDequeue",

@@ -139,6 +139,7 @@ class ProcessExited(msgspec.Struct, frozen=True, gc=False):
         >>> DAEMON.accepts += (sim.fault.ProcessExit,)
         >>> show(DAEMON, sim.fault.ProcessExit(at_ns=100 * MS, peer="a"))
         100 ms, a: {'kind': 'Crashed'}
+        100 ms, a: {'kind': 'HostHalted'}
     """
 
 
@@ -156,6 +157,7 @@ class TerminationRequested(msgspec.Struct, frozen=True, gc=False):
         >>> MEMBER = sim.JsonKind("example:MEMBER", Member)
         >>> MEMBER.accepts += (sim.fault.ProcessSignal,)
         >>> show(MEMBER, sim.fault.ProcessSignal(at_ns=100 * MS, peer="a"))
+        100 ms, a: {'kind': 'HostHalted'}
         101 ms, b: {'kind': 'Left', 'peer': 'a'}
     """
 
@@ -304,7 +306,9 @@ class Halt(msgspec.Struct, frozen=True, gc=False):
         ...         return [sim.host.RecordEvent({"kind": "Done"}), sim.host.Halt()]
         >>> show(Batch)
         16 ms, a: {'kind': 'Done'}
+        16 ms, a: {'kind': 'HostHalted'}
         26 ms, b: {'kind': 'Done'}
+        26 ms, b: {'kind': 'HostHalted'}
     """
 
 

@@ -147,6 +147,7 @@ class SupervisorKind(Kind):
     )
     kind_tag = "supervisor"
     initial_state = "fresh"
+    records_halt = True
     initial_states = ("fresh",)
     codec = NoMessages()
     accepts = ()

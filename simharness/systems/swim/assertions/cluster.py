@@ -38,6 +38,8 @@ from simharness.systems.swim.assertions.events import (
 
 _BUNDLED_KINDS: Final = ("swim", "stage")
 _PROCESS_KINDS: Final = ("program", "executable")
+EXIT_EVENTS: Final = ("ProgramEnded", "HostHalted")
+"""The events of a process that has exited, and of any other reporter that has returned `Halt`."""
 
 
 class MemberFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -104,7 +106,7 @@ class ClusterStatus:
 
     A checker registers `subscriptions()` and passes each of those events to `apply`, in order.
     A halted stage counts as down: it still has snapshots, but they are frozen at the halt.
-    A process that has exited counts as halted too.
+    So does a process that has exited, and any other host that has returned `Halt`.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -115,12 +117,14 @@ class ClusterStatus:
         # A peer can be in both sets. A resurrection removes it from both.
         self._killed: set[str] = set()
         self._halted: set[str] = set()
+        # The reporters whose process a fault has ended. Unlike a host that halts by itself, they lose their state.
+        self._ended: set[str] = set()
         # The `partition` faults since the last `heal`.
         self._partitions: list[Payload] = []
 
     def subscriptions(self, handler: Handler) -> tuple[Subscription, ...]:
         """Subscribe `handler` to all faults, halts and exits. It must pass them to `apply`."""
-        return tuple(Subscription(kind, "", "", handler) for kind in ("Mutation", "stage_lifecycle", "ProgramEnded"))
+        return tuple(Subscription(kind, "", "", handler) for kind in ("Mutation", "stage_lifecycle", *EXIT_EVENTS))
 
     def is_up(self, peer: str) -> bool:
         """Return whether `peer` is neither killed nor halted."""
@@ -150,7 +154,7 @@ class ClusterStatus:
 
     def apply(self, host: str | None, event: Payload) -> StatusChange | None:
         """Apply a subscribed event, and return the change to a peer's status, if there is one."""
-        if host is not None and (event.get("to") == "Halted" or event["kind"] == "ProgramEnded"):
+        if host is not None and (event.get("to") == "Halted" or event["kind"] in EXIT_EVENTS):
             self._halted.add(host)
             return StatusChange(host, "halted")
 
@@ -165,14 +169,17 @@ class ClusterStatus:
             case "peer_kill" if peer not in self._killed:
                 self._killed.add(peer)
                 return StatusChange(peer, "killed")
-            case "process_exit" | "process_signal" if peer in self._reporters and peer not in self._processes:
-                # Only real processes record their exit, so the fault stands in for it.
+            case "process_exit" | "process_signal" | "worker_exit" if (
+                peer in self._reporters and peer not in self._processes
+            ):
+                # A host need not return `Halt` in response, so the fault stands in for its exit.
+                self._ended.add(peer)
                 self._halted.add(peer)
                 return StatusChange(peer, "halted")
             case "peer_resurrect" if not self.is_up(peer):
-                must_rebuild = peer in self._stages or peer in self._processes
-                has_exited = peer in self._reporters and peer in self._halted
-                keeps_state = mutation.get("preserve_state") is True and not must_rebuild and not has_exited
+                must_rebuild = peer in self._stages or peer in self._processes or peer in self._ended
+                keeps_state = mutation.get("preserve_state") is True and not must_rebuild
+                self._ended.discard(peer)
                 self._killed.discard(peer)
                 self._halted.discard(peer)
                 return StatusChange(peer, "resumed" if keeps_state else "rebuilt")

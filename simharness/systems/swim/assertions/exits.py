@@ -6,10 +6,11 @@ Without this assertion, a cluster whose members all exit with status 0 would not
 
 from simharness import Scenario
 from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion, Subscription, recorded_mutation
+from simharness.systems.swim.assertions.cluster import EXIT_EVENTS
 
 
 class NoMemberExits(SafetyAssertion, frozen=True, kw_only=True, tag="no_member_exits"):
-    """Until `window_end_ns`, no program or executable ends unless a fault has stopped it."""
+    """Until `window_end_ns`, no process ends and no host halts, unless a fault has stopped it."""
 
     window_end_ns: int
 
@@ -30,12 +31,13 @@ class _NoMemberExitsChecker(Checker):
         self.wake(self._end_ns)
 
     def subscriptions(self) -> tuple[Subscription, ...]:
-        return Subscription("Mutation", "", "", self._on_fault), Subscription("ProgramEnded", "", "", self._on_exit)
+        exits = (Subscription(kind, "", "", self._on_exit) for kind in EXIT_EVENTS)
+        return (Subscription("Mutation", "", "", self._on_fault), *exits)
 
     def _on_fault(self, _at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
         mutation = recorded_mutation(event)
         match mutation.get("kind"):
-            case "peer_kill" | "process_exit" if not mutation.get("only_child"):
+            case "peer_kill" | "process_exit" | "worker_exit" if not mutation.get("only_child"):
                 self._killed.add(mutation["peer"])
                 self._signalled.discard(mutation["peer"])
             case "process_signal" if mutation["peer"] not in self._killed:

@@ -20,7 +20,7 @@ from simharness.extension import (
     Subscription,
     recorded_mutation,
 )
-from simharness.systems.swim.assertions.cluster import Cluster
+from simharness.systems.swim.assertions.cluster import EXIT_EVENTS, Cluster
 from simharness.systems.swim.assertions.events import ADD_SNAPSHOTS
 
 
@@ -115,7 +115,7 @@ class _WorkerAliveThroughoutChecker(Checker):
         return (
             Subscription("stage_lifecycle", "host_id", self._peer, self.on_lifecycle),
             Subscription("Mutation", "", "", self.on_mutation),
-            Subscription("ProgramEnded", "host_id", self._peer, self.on_lifecycle),
+            *(Subscription(kind, "host_id", self._peer, self.on_lifecycle) for kind in EXIT_EVENTS),
         )
 
     def on_lifecycle(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:
@@ -123,7 +123,7 @@ class _WorkerAliveThroughoutChecker(Checker):
         if event.get("to") == "Running":
             self._has_started = True
             self._down_since = None
-        elif event.get("to") == "Halted" or event["kind"] == "ProgramEnded":
+        elif event.get("to") == "Halted" or event["kind"] in EXIT_EVENTS:
             self._on_stop(EvidenceRef(at_ns, "", key))
 
     def on_mutation(self, at_ns: int, _host: str | None, event: Payload, key: int) -> None:

@@ -107,7 +107,7 @@ class Expectations:
                 break
             yield from self._after_settling(episode)
             yield from self._with_one_member_down(episode)
-        if Cluster(self._facts.scenario).processes:
+        if Cluster(self._facts.scenario).reporters:
             yield NoMemberExits(window_end_ns=no_exits_until_ns)
 
     def _episodes(self) -> Iterator[_Episode]:

@@ -60,6 +60,7 @@ class StageKind(Kind):
     initial_state = "cold"
     initial_states = ("cold",)
     uses_wall_clock = True
+    records_halt = True
     accepts = (*Kind.accepts, fault.PeerSlow, fault.WorkerExit)
     event_kinds = (
         "SubprocessExited",

@@ -79,7 +79,8 @@ def test_a_bug_is_found_and_its_shrunk_scenario_passes_without_it(bug, use_sourc
 def test_only_a_member_that_reports_its_view_passes(base, source, outcome, use_source):
     use_source(source)
     run = SeededExamples("example", subclass(base)).example(0).ran.run
-    assert {verdict.outcome for verdict in run.verdicts if verdict.kind != "event_count"} == {outcome}
+    about_views = [verdict for verdict in run.verdicts if verdict.kind not in ("event_count", "no_member_exits")]
+    assert {verdict.outcome for verdict in about_views} == {outcome}
 
 
 def test_a_cluster_that_forms_only_in_some_examples_fails(use_source):
