@@ -1,10 +1,11 @@
-"""Start the services of a test, and wait until they are ready. This code runs in the test peer."""
+"""Start the services of a test, and wait until they are ready or have shut down. This code runs in the test peer."""
 
 import socket
 from collections.abc import Iterable
 from typing import Final, NoReturn
 
 from simharness.processes.guest.unmocked import sleep
+from simharness.search.service_rules.long_faults import MAX_SHUTDOWN_NS
 from simharness.services.guest.attempts import growing_pauses
 from simharness.services.guest.closed_port import why_closed
 from simharness.services.guest.peer_channel import call, record
@@ -87,6 +88,23 @@ class Readiness:
                 sleep(pause)
                 waited += pause
             record(SERVICE_READY, service=peer)
+
+    def is_stopping(self, peer: str) -> bool:
+        """Tell whether a peer has got its stop signal, and has not exited yet."""
+        return call(GetStatus(peer, ""), ReplicaStatus).state is ReplicaState.STOPPING
+
+    def wait_for_shutdown(self, peer: str) -> None:
+        """Wait until a peer's shutdown is over, if one is in progress.
+
+        Raises:
+            ServiceNotReadyError: If the shutdown hangs.
+        """
+        pauses = growing_pauses(MAX_SHUTDOWN_NS / NS_PER_S, extra_seconds, first=0.005)
+        while self.is_stopping(peer):
+            pause = next(pauses, None)
+            if pause is None:
+                self._raise_not_ready(peer, "has not exited after its stop signal")
+            sleep(pause)
 
     def _why_not_ready(self, peer: str, *, is_late: bool) -> str | None:
         """Return why a peer is not ready yet, or None if it is. Raise if it has ended for good."""

@@ -5,7 +5,7 @@ other peers directly, so it sends requests to the orchestrator with `call`. A `w
 injects nothing itself: it records when it begins and ends, and the search places faults in between.
 
 `runner.py` creates one `World` per run. It calls `_start_all`, the user's `prepare`, `_begin_test`
-and the test function, then `_check_forbidden_kinds`, `_check_blocks` and `_wait_for_replacements`.
+and the test function, then `_check_forbidden_kinds`, `_check_blocks`, `_check_shutdowns` and `_wait_for_replacements`.
 These methods have underscores only to keep them out of the public API.
 """
 
@@ -67,6 +67,7 @@ from simharness.simulator.scenario.fault_arguments import checked_kinds, checked
 from simharness.simulator.scenario.mutations import (
     FAULT_TYPES,
     Cut,
+    DiskCorruption,
     Heal,
     Mutation,
     Partition,
@@ -74,6 +75,8 @@ from simharness.simulator.scenario.mutations import (
     PeerPause,
     PeerResurrect,
     ProcessExit,
+    ProcessSignal,
+    Restart,
     Stall,
     kills_child,
 )
@@ -204,6 +207,8 @@ class World:
         self._readiness = Readiness(system)
         self._killed_peers: list[str] = []
         """The peers that the test has taken down, and that stay off until it starts them."""
+        self._signalled_peers: list[str] = []
+        """The peers that the test has sent SIGTERM without a grace period, so they must exit by themselves."""
         self._is_partitioned = False
         self._blocks: list[FaultBlock] = []
         """At most one block is open, and never during a manual partition. A test has either these
@@ -528,7 +533,7 @@ class World:
         return self._consistency_block
 
     def inject(self, fault: Mutation) -> None:
-        """Apply any fault of `sim.fault` now, so leave out its `at_ns`. The call returns immediately.
+        """Apply any fault of `sim.fault` now, so leave out its `at_ns`. The call does not wait for the fault's end.
 
         After `PeerKill` or `ProcessSignal`, a service stays off until `start`, `PeerResurrect` or `Restart`.
         After `ProcessExit`, its restart policy decides. A cut or a link may have `test`, the test peer, at one end.
@@ -544,14 +549,36 @@ class World:
         for mutation in faults_on_replicas(fault, self._system):
             if isinstance(mutation, Cut) and self._has_open_block:
                 refuse(mutation, "", _OVERLAP_ERROR)
+            if isinstance(mutation, PeerKill | ProcessExit | Restart | DiskCorruption) and not kills_child(mutation):
+                self._protect_shutdowns(mutation)
             for field, rule in call(Inject(mutation), list[tuple[str, str]]):
                 refuse(mutation, field, rule)
             self._follow(mutation)
+
+    def _protect_shutdowns(self, kill: Mutation) -> None:
+        """Keep a fault from killing a process that must exit by itself, since that would hide a hung shutdown."""
+        for peer in kill.peers_hit():
+            may_get_random_signal = self._has_open_block and peer not in (*self._killed_peers, TEST_PEER)
+            if may_get_random_signal and self._system.by_peer[peer].stop_grace_seconds is None:
+                self._readiness.wait_for_shutdown(peer)
+            elif not may_get_random_signal and peer in self._signalled_peers and self._readiness.is_stopping(peer):
+                # Do not wait, because the test may mean to interrupt this shutdown.
+                advice = "wait for its exit, or give the signal a `grace_ns`"
+                refuse(kill, "", f"{peer} has not exited since the test sent SIGTERM; {advice}")
+
+    def _check_shutdowns(self) -> None:
+        """Raise if a shutdown that the test has begun hangs. A block waits for the shutdowns that the search begins."""
+        for peer in self._signalled_peers:
+            self._readiness.wait_for_shutdown(peer)
 
     def _follow(self, mutation: Mutation) -> None:
         """Keep track of the peers and the cuts that the test must repair itself."""
         is_crash = isinstance(mutation, ProcessExit) and not kills_child(mutation)
         peers = mutation.peers_hit()
+        if isinstance(mutation, ProcessSignal):
+            self._signalled_peers = [peer for peer in self._signalled_peers if peer != mutation.peer]
+            if mutation.grace_ns is None:
+                self._signalled_peers.append(mutation.peer)
         if isinstance(mutation, StopsPeer) or (is_crash and self._system.by_peer[peers[0]].restart == "no"):
             self._killed_peers += peers
         elif isinstance(mutation, StartsPeer):
@@ -565,6 +592,7 @@ class World:
         """Power off a service's machines, keeping their files.
 
         They stay off until `start`, regardless of the restart policy and of random faults.
+        If a random SIGTERM has begun a shutdown, that ends first, unless the service has `stop_grace_seconds`.
 
         Example:
             >>> world.kill("api-2")
