@@ -256,11 +256,12 @@ class _LateMessages(_Tracker):
         self._phases: dict[_Attempt, int] = {}
         """By attempt, the furthest phase of the all-reduce in which a chunk was delivered."""
         self._last_delivery: dict[str, tuple[str, int]] = {}
-        """The tag and time of the last message that each peer received."""
+        """The tag and time of the last message that each peer received, heartbeats aside."""
 
     def _on_delivered(self, record: JobRecord) -> None:
         tag: str = record.event["type_tag"]
-        self._last_delivery[record.host] = tag, record.evidence.at_ns
+        if tag != "HEARTBEAT":
+            self._last_delivery[record.host] = tag, record.evidence.at_ns
         if tag == "CHUNK":
             head = bytes.fromhex(record.event["head"])
             if len(head) == _HEADER.size:

@@ -35,7 +35,7 @@ class TrainKind(Kind):
         *("TrainView", "TrainGradient", "TrainCommit", "TrainApply", "TrainInstall", "TrainAdopt", "TrainCheckpoint"),
         *("TrainRollback", "TrainPause", "TrainEvict", "TrainOverdue", "TrainReject"),
     )
-    evidence_tags = ("READY", "PUSH", "CHUNK", "VIEW")
+    evidence_tags = ("READY", "PUSH", "CHUNK", "VIEW", "HEARTBEAT")
 
     def __init__(self, kind_tag: str, *, computes: bool) -> None:
         self.kind_tag = kind_tag

@@ -8,11 +8,12 @@ For example, with ticks of 10 ms and a latency of 1 ms, the hub must know at 500
 459 ms. If a partition between them healed only at 470 ms, the hub need not know anything yet.
 
 A *mutation* is an injected fault or its repair, with the fields of its table in the scenario file. Each
-relevant fault has one of three effects:
+relevant fault has one of four effects:
 
 - It disconnects a worker until a later repair: `_dead`, `_leaving` and `_partitioned`.
 - It disconnects a worker until a known time: `_interrupt_until`. A repair calls this too.
 - It only makes heartbeats slower: `_extra_delays`.
+- It may queue heartbeats for an unknown time: `_backlogs`. The engine's records of their delivery then decide.
 """
 
 from typing import Any, Final, NamedTuple
@@ -20,6 +21,8 @@ from typing import Any, Final, NamedTuple
 from simharness.extension import Payload, int_field
 from simharness.systems.training.checkers.job_facts import TrainingFacts
 
+_HEARTBEAT_TICKS: Final = 2
+"""The longest time between two heartbeats of a connected worker. A lease lasts at least three ticks."""
 STEADY_TICKS: Final = 4
 """Two ticks for the hub to receive a heartbeat, and two during which a hub only listens after its start."""
 _MAX_JITTER_STDDEVS: Final = 3
@@ -36,11 +39,16 @@ class _ExtraDelay(NamedTuple):
     floor_ns: int
 
 
+class _Heartbeat(NamedTuple):
+    sent_ns: int
+    delivered_ns: int
+
+
 class HubConnectivity:
     """Tracks since when each worker and the hub have both been running and connected.
 
-    Pass every mutation to `follow`, in time order, and query with `known_before_ns`. A link that loses
-    any messages counts as disconnected, and so does an indirect route.
+    Pass every mutation to `follow` and every heartbeat to `add_heartbeat`, in time order, and query with
+    `known_before_ns`. A link that loses any messages counts as disconnected, and so does an indirect route.
     """
 
     def __init__(self, facts: TrainingFacts) -> None:
@@ -53,6 +61,9 @@ class HubConnectivity:
         """Workers that were asked to stop. We cannot tell when they do, so a resurrection may be a no-op."""
         self._partitioned: list[str] = []
         self._extra_delays: dict[str, list[_ExtraDelay]] = {}
+        self._backlogs: dict[str, int] = {}
+        """The workers whose link may have a backlog, each with the end of its latest bandwidth drop."""
+        self._last_heartbeats: dict[str, _Heartbeat] = {}
 
     def follow(self, at_ns: int, mutation: Payload) -> str | None:
         """Apply a mutation. Return the peer that may have lost its memory through it, if any."""
@@ -101,31 +112,53 @@ class HubConnectivity:
                 for worker in self._affected_workers(mutation):
                     self._interrupt_until(worker, until_ns)
             case "bandwidth_drop" if int_field(mutation, "factor_x100") > _UNCHANGED_X100:
-                # Heartbeats queue behind the slowed messages. Assume that the link was fully used.
-                extra_x100 = int_field(mutation, "factor_x100") - _UNCHANGED_X100
-                backlog_ns = int_field(mutation, "duration_ns") * extra_x100 // _UNCHANGED_X100
                 for worker in self._affected_workers(mutation):
-                    self._interrupt_until(worker, until_ns + backlog_ns)
+                    self._backlogs[worker] = max(until_ns, self._backlogs.get(worker, 0))
             case "latency_spike" | "relay_buffer":
                 factor_x100 = max(_UNCHANGED_X100, int_field(mutation, "factor_x100"))
                 effect = _ExtraDelay(until_ns, factor_x100, int_field(mutation, "floor_ns"))
                 for worker in self._affected_workers(mutation):
                     self._extra_delays.setdefault(worker, []).append(effect)
 
+    def add_heartbeat(self, worker: str, sent_ns: int, delivered_ns: int) -> None:
+        """Note a heartbeat that has reached the hub. A backlog is over once a heartbeat after the drop is on time."""
+        if worker in self._backlogs and worker in self._connected_since_ns:
+            if self._is_overdue(worker, delivered_ns):
+                self._interrupt_until(worker, delivered_ns)
+            is_on_time = delivered_ns - sent_ns <= self._tick_ns(worker) + self._max_latency_ns(worker, delivered_ns)
+            if is_on_time and sent_ns >= self._backlogs[worker]:
+                del self._backlogs[worker]
+        self._last_heartbeats[worker] = _Heartbeat(sent_ns, delivered_ns)
+
     def known_before_ns(self, worker: str, now_ns: int) -> int | None:
         """Return a time such that the hub must know by now what the worker held then.
 
-        This is `now_ns` minus `STEADY_TICKS` ticks and the longest message delay. Return None if the
-        connection has been interrupted since that time.
+        This is `now_ns` minus `STEADY_TICKS` ticks and the longest message delay, or earlier if heartbeats
+        are queued. Return None if the connection has been interrupted recently.
         """
         connected_ns = self._connected_since_ns.get(worker)
         is_unreachable = worker in self._partitioned or worker in self._dead or worker in self._leaving
         if connected_ns is None or is_unreachable or self._hub in self._dead:
             return None
-        tick_ns = max(self._facts.ticks_ns[self._hub], self._facts.ticks_ns[worker])
+        tick_ns = self._tick_ns(worker)
         margin_ns = STEADY_TICKS * tick_ns
         before_ns = now_ns - margin_ns - self._max_latency_ns(worker, now_ns - margin_ns)
-        return before_ns if connected_ns <= before_ns else None
+        if connected_ns > before_ns:
+            return None
+        if worker not in self._backlogs:
+            return before_ns
+        if self._is_overdue(worker, now_ns):
+            return None
+        # The last heartbeat may have arrived in this very instant, after the hub's decision.
+        return min(before_ns, self._last_heartbeats[worker].sent_ns - tick_ns)
+
+    def _is_overdue(self, worker: str, now_ns: int) -> bool:
+        """Tell whether the hub has had no heartbeat from a worker for so long that its lease may expire."""
+        last = self._last_heartbeats.get(worker)
+        return last is None or now_ns - last.delivered_ns > _HEARTBEAT_TICKS * self._tick_ns(worker)
+
+    def _tick_ns(self, worker: str) -> int:
+        return max(self._facts.ticks_ns[self._hub], self._facts.ticks_ns[worker])
 
     def _max_latency_ns(self, worker: str, since_ns: int) -> int:
         """Return the longest delay from a worker to the hub for messages that arrive after `since_ns`."""

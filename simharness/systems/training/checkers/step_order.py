@@ -96,6 +96,11 @@ class _RollbackTargets:
         if restarted_peer is not None:
             self._memory_history.pop(restarted_peer, None)
 
+    def follow_heartbeat(self, record: JobRecord) -> None:
+        if record.host == self._facts.hub:
+            worker = read_string(record.event, "from")
+            self._connectivity.add_heartbeat(worker, int_field(record.event, "sent_at_ns"), record.evidence.at_ns)
+
     def judge_server_rollback(self, record: JobRecord) -> Iterator[_Violation]:
         """Yield a violation unless the server returns to its newest checkpoint, or to state 0 if it has none."""
         expected_step = 0
@@ -254,6 +259,10 @@ class TrainStepOrderChecker(TrainingChecker):
 
     def _on_mutation(self, record: JobRecord) -> None:
         self._targets.follow_fault(record)
+
+    def _on_delivered(self, record: JobRecord) -> None:
+        if record.event.get("type_tag") == "HEARTBEAT":
+            self._targets.follow_heartbeat(record)
 
     def summary(self) -> tuple[bool, str]:
         """Summarise what was seen."""

@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from simharness import NS_PER_MS, fault
+from simharness.extension import Checker
 from simharness.scenario import LinkRef
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
@@ -15,9 +16,10 @@ from simharness.systems.training.strategies import HUB, training_job
 TO_HUB = (LinkRef(source="w0", target=HUB),)
 
 
-def assert_justifies_a_rollback(*interruptions: fault.Mutation) -> None:
+def judge_restart(*interruptions: fault.Mutation, bugs: tuple[str, ...] = ()) -> Checker:
+    """Return the checker of a job in which `w1` loses its state, so that only `w0` has the newest one."""
     table = {"strategy": "ring", "min_workers": 1, "checkpoint_every": 1_000, "pace_ns": 40 * NS_PER_MS}
-    job = training_job(table, workers=2, duration_ns=800 * NS_PER_MS)
+    job = training_job({**table, "bugs": list(bugs)}, workers=2, duration_ns=800 * NS_PER_MS)
     faults = (
         *interruptions,
         fault.PeerKill(at_ns=190 * NS_PER_MS, peer="w1"),
@@ -25,6 +27,11 @@ def assert_justifies_a_rollback(*interruptions: fault.Mutation) -> None:
     )
     run = simulate(msgspec.structs.replace(job, mutations=faults, assertions=(TrainStepOrder(),)), KINDS)
     (checker,) = run.evaluation.checkers
+    return checker
+
+
+def assert_justifies_a_rollback(*interruptions: fault.Mutation) -> None:
+    checker = judge_restart(*interruptions)
     assert checker.outcome == "Pass", checker.note
     assert "1 rollbacks" in str(checker.note)
 
@@ -44,6 +51,16 @@ def test_the_hub_still_hears_a_worker_that_it_cannot_reach() -> None:
 def test_a_bandwidth_drop_justifies_a_rollback() -> None:
     drop = fault.BandwidthDrop(at_ns=190 * NS_PER_MS, links=TO_HUB, factor_x100=10**9, duration_ns=50 * NS_PER_MS)
     assert_justifies_a_rollback(drop)
+
+
+@pytest.mark.parametrize("duration_ms", [1, 10_000], ids=["over", "lasting"])
+def test_a_bandwidth_drop_excuses_nothing_while_heartbeats_arrive(duration_ms: int) -> None:
+    """The link is nearly idle, so the drop leaves no backlog."""
+    drop = fault.BandwidthDrop(at_ns=0, links=TO_HUB, factor_x100=10**5, duration_ns=duration_ms * NS_PER_MS)
+    assert judge_restart(drop).outcome == "Pass"
+    checker = judge_restart(drop, bugs=("EAGER_ROLLBACK",))
+    assert checker.outcome == "Fail", checker.note
+    assert "was heard" in str(checker.note)
 
 
 @pytest.mark.parametrize(
