@@ -21,6 +21,7 @@ from simharness.support.errors import EngineAbort, InputError, OperationalError,
 from simharness.support.interrupts import notes_of
 from simharness.support.process_state import ended_by_signals
 from simharness.support.safe_repr import describe_exception, printable, responsible_frame
+from simharness.support.stale_bytecode import ignore_stale_bytecode
 from simharness.support.version import VERSION
 
 _COMMANDS_BY_PURPOSE: Final = {
@@ -104,6 +105,7 @@ def main(argv: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code. Bad input is reported without a traceback."""
     if argv is None:
         argv = sys.argv[1:]
+    ignore_stale_bytecode()
     if "" not in sys.path:
         sys.path.append("")  # as with `python -m`: scenario files may name host kinds in the working directory
     try:

@@ -4,10 +4,8 @@ The command iterates over `Edits` to wait for the next edit. While tests are run
 `Edits.check`, which raises `EditedError` if their result would already be out of date.
 """
 
-import glob
 import re
 from collections.abc import Iterator, Sequence
-from importlib.util import cache_from_source
 from pathlib import Path
 from typing import Final
 
@@ -53,8 +51,6 @@ class Edits:
         for number, paths in enumerate(self._changes):
             changed = sorted({*self._pending, *paths})
             self._pending = set()
-            for path in changed:
-                _remove_bytecode(path)
             if changed or number == 0:
                 yield tuple(map(_short_path, changed))
 
@@ -70,12 +66,6 @@ class Edits:
         self._pending.update(paths)
         if any(path.suffix == ".py" or path == self._target for path in paths):
             raise EditedError
-
-
-def _remove_bytecode(source: Path) -> None:
-    """Delete a module's `.pyc` files, which look current after a same-size edit within one second."""
-    for cached in sorted(Path(cache_from_source(str(source))).parent.glob(f"{glob.escape(source.stem)}.*.pyc")):
-        cached.unlink(missing_ok=True)
 
 
 def _watch_files(directories: Sequence[Path]) -> Iterator[tuple[Path, ...]]:

@@ -20,6 +20,7 @@ from simharness.live.peer import PeerProcess, peer_declaration
 from simharness.live.relay import RelayProcess
 from simharness.simulator.plugins.registry import Kinds
 from simharness.support.code_reference import load_reference
+from simharness.support.stale_bytecode import ignore_stale_bytecode
 
 _IN_FD = 0
 
@@ -27,6 +28,7 @@ _IN_FD = 0
 def main() -> None:
     """Take part in one run. The process ends when the coordinator closes its end of the pipe."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the coordinator handles Ctrl-C and ends the run
+    ignore_stale_bytecode()
     out_fd = os.dup(1)
     os.dup2(2, 1)  # printed text must not mix with the reports
     disks = None

@@ -23,6 +23,7 @@ from typing import Any, Final, NamedTuple, Self
 from simharness.support.child_process import ChildProcess, socket_pair
 from simharness.support.errors import OutsideError
 from simharness.support.process_state import collect_rarely
+from simharness.support.stale_bytecode import ignore_stale_bytecode
 
 ENDS_A_WORKER: Final = (signal.SIGTERM, signal.SIGHUP)
 """The signals that end a worker. Ctrl-C does not: only the parent handles it."""
@@ -159,6 +160,7 @@ def serve() -> None:
     os.register_at_fork(after_in_child=pipe.close)  # else the parent would not notice that this process has ended
     signal.pthread_sigmask(signal.SIG_UNBLOCK, ENDS_A_WORKER)
     collect_rarely()
+    ignore_stale_bytecode()
 
     # Start lazily, so that an error becomes the answer to an item. The next item then tries again.
     @cache

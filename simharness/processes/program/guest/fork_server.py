@@ -19,6 +19,7 @@ import importlib
 import logging
 import os
 import pkgutil
+import posix
 import shutil
 import site
 import sys
@@ -51,6 +52,7 @@ from simharness.processes.shared.process_protocol import (
     TemplateSetup,
     TurnEnd,
 )
+from simharness.support.stale_bytecode import ignore_stale_bytecode
 
 _OWN_DESCRIPTORS_FROM: Final = 900
 """Our sockets are moved up here, to leave the low descriptors to the program."""
@@ -67,6 +69,7 @@ def serve(control: "_socket.socket", program: Program, watch: ImportWatch) -> No
         del os.environ[name]
     # Fill this cache now. Doing so reads HOME, which would bar the calling package from preloading.
     sysconfig.get_config_vars()
+    ignore_stale_bytecode(posix.stat)  # `os.stat` shows virtual times
     harmless_calls.redirect_bytecode(f"{directory}/bytecode")
     logging.getLogger().setLevel(logging.INFO)  # before the imports, because a module may set another level
     gc.disable()

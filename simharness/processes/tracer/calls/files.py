@@ -65,7 +65,7 @@ def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Handler
     symlink_policy = policy_for_symlink(no_follow)
     location = files.locate(thread, path, directory, symlink_policy)
     files.note_opened(location)
-    if path.endswith(bytecode.SUFFIX) and not location.is_private and not flags & WRITE_FLAGS:
+    if path.endswith(".pyc") and not location.is_private and not flags & WRITE_FLAGS:
         return _open_bytecode(thread, location)
     # Opening a FIFO can block, so the shortcuts apply only while the machine has none.
     if not location.is_rewritten and not flags & WRITE_FLAGS and not files.has_fifos:

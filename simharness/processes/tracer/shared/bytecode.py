@@ -17,8 +17,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from simharness.support.stale_bytecode import is_stale
+
 CACHE_DIRECTORY: Final = "__pycache__"
-SUFFIX: Final = f".{sys.implementation.cache_tag}.pyc"
+_SUFFIX: Final = f".{sys.implementation.cache_tag}.pyc"
 _PACKAGES: Final = re.compile(r"/(site|dist)-packages/")
 _UINT32_MASK: Final = 0xFFFF_FFFF
 
@@ -28,6 +30,9 @@ def replacement_for(cache: str, directory: str) -> str | None:
 
     Substitutes are stored in `directory`, which must end with a slash.
     """
+    if not cache.endswith(_SUFFIX):
+        # We cannot compile for another Python, for `-O` or for pytest, so we can only hide a stale file.
+        return f"{directory}missing" if is_stale(cache, _source_of(cache)) else None
     with suppress(OSError, ValueError, py_compile.PyCompileError), warnings.catch_warnings(action="ignore"):
         source = importlib.util.source_from_cache(cache)
         status = Path(source).stat()
@@ -35,7 +40,7 @@ def replacement_for(cache: str, directory: str) -> str | None:
         header = importlib.util.MAGIC_NUMBER + struct.pack(
             "<3I", 0, int(status.st_mtime) & _UINT32_MASK, status.st_size & _UINT32_MASK
         )
-        if _starts_with(cache, header):
+        if _starts_with(cache, header) and not is_stale(cache, source):
             return None
         if _PACKAGES.search(source) and not (sys.dont_write_bytecode or os.path.lexists(cache)):
             # Some installers compile nothing. Write the real cache as Python would, or each new
@@ -48,6 +53,13 @@ def replacement_for(cache: str, directory: str) -> str | None:
             _compile(source, replacement)
         return replacement
     return None  # the guest reports what is wrong with the source
+
+
+def _source_of(cache: str) -> str:
+    """Return the source file of any cache. Unlike `source_from_cache`, accept the names that pytest uses."""
+    folder, _, name = cache.rpartition(f"/{CACHE_DIRECTORY}/")
+    module, _, _ = name.partition(".")
+    return f"{folder}/{module}.py"
 
 
 def _compile(source: str, target: str) -> None:

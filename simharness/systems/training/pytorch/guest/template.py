@@ -10,6 +10,7 @@ from typing import NoReturn
 import msgspec
 import torch._dynamo  # noqa: F401  # each optimizer imports it late, and it takes as long as torch
 
+from simharness.support.stale_bytecode import ignore_stale_bytecode
 from simharness.systems.training.pytorch.guest.forked_rank import run_rank
 from simharness.systems.training.pytorch.records import Import
 from simharness.systems.training.pytorch.runner.requests import MAX_MESSAGE_BYTES, AddTemplate, StartRank
@@ -54,4 +55,5 @@ def _import_all(imports: tuple[Import, ...]) -> None:
 
 if __name__ == "__main__":
     sys.dont_write_bytecode = True
+    ignore_stale_bytecode()
     serve(socket.socket(fileno=int(sys.argv[1])))
