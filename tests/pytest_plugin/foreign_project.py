@@ -40,7 +40,8 @@ def test_nothing_is_loaded():
     [getattr(package, name) for name in dir(package)]  # as freezegun does with each module
     loaded = {name for name in sys.modules if name.startswith("simharness")}
     plugin = "simharness.pytest_plugin"
-    assert loaded <= {"simharness", plugin, plugin + ".plain_imports", plugin + ".plugin", plugin + ".session_state"}
+    bytecode = {plugin + ".current_bytecode", "simharness.support", "simharness.support.stale_bytecode"}
+    assert loaded - bytecode <= {"simharness", plugin, plugin + ".plain_imports", plugin + ".plugin", plugin + ".session_state"}
 
 def test_a_forked_process_is_terminated():
     child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(60,))

@@ -17,6 +17,7 @@ BESIDE = ("pytest-randomly", "pytest-cov", "pytest-asyncio", "pytest-timeout", "
 OUR_MODULES = {
     "simharness",
     *(f"simharness.pytest_plugin{name}" for name in ("", ".plain_imports", ".plugin", ".session_state")),
+    *("simharness.pytest_plugin.current_bytecode", "simharness.support", "simharness.support.stale_bytecode"),
 }
 """The plugin imports these at the start of pytest."""
 SMALL_STANDARD_MODULES = {"hmac", "secrets"}
