@@ -269,6 +269,7 @@ class _Connection:
             closed=self.closed,
             touches=exchange.touches,
             keeps_locks=exchange.keeps_locks,
+            dialect=exchange.dialect,
             connection=self.number,
             client_port=self.client_port,
             origin=stream.origin_of(frame),

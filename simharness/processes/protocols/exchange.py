@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Literal, NamedTuple, Protocol, runtime_checkable
 
 from simharness.processes.protocols.payloads import PayloadFrame
-from simharness.simulator.process_formats.interactions import RequestEffect
+from simharness.simulator.process_formats.interactions import RequestEffect, SqlDialect
 
 HIDDEN: Final = "***"
 """The placeholder that reports show instead of a credential."""
@@ -42,6 +42,8 @@ class Exchange(NamedTuple):
     """Whether an SQL transaction is still open after the request."""
     is_from_server: bool = False
     """Whether the server sends the request, as a broker does with a delivery. Such a request has no reply."""
+    dialect: SqlDialect | None = None
+    """None if the request is not SQL."""
 
 
 class Intent(NamedTuple):

@@ -149,6 +149,7 @@ def _exchanges(sent: bytes, received: bytes, describe: Describe) -> Iterator[Exc
             expects_reply=command.expects_reply,
             touches=touched_by(sql),
             keeps_locks=is_open,
+            dialect="mysql",
         )
     if closing_error := next(replies, None):
         yield Exchange(None, closing_error)

@@ -16,7 +16,7 @@ import msgspec
 
 from simharness.simulator.hosts.host import Wire
 from simharness.simulator.hosts.kind import Kind
-from simharness.simulator.process_formats.interactions import RequestEffect
+from simharness.simulator.process_formats.interactions import RequestEffect, SqlDialect
 from simharness.simulator.process_formats.origins import StatementOrigin
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.safe_repr import describe_exception, shown
@@ -68,6 +68,8 @@ class Request(NamedTuple):
     """The client's TCP port. None for a statement of SQLite."""
     origin: StatementOrigin | None = None
     """The code that has sent the request, if that is known."""
+    dialect: SqlDialect | None = None
+    """None if the request is not SQL."""
 
     @property
     def end_ns(self) -> int | None:

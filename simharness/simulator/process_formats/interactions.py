@@ -23,6 +23,8 @@ AT_STATEMENT: Final = "a statement of SQLite"
 UNKNOWN_TABLE: Final = "?"
 """An entry of `Interaction.tables`: the statement also reads from something that we could not identify."""
 
+SqlDialect = Literal["postgres", "mysql", "sqlite"]
+
 
 class RequestEffect(IntEnum):
     """The effect of a request on its receiver's state. The effect of several requests is their maximum."""

@@ -11,6 +11,7 @@ from simharness.processes.net.names import ADDRESS_LENGTH
 from simharness.processes.net.segments import ACK, SYN, Datagram, Segment
 from simharness.processes.protocols.connections import read_packets
 from simharness.processes.protocols.interactions import InteractionReader
+from simharness.processes.protocols.postgres_text import one_line
 from simharness.processes.protocols.sql import Transaction, effect_of
 from simharness.simulator.engine.call_trace import requests_of
 from simharness.simulator.hosts.host import Send, Wire
@@ -133,6 +134,14 @@ def test_requests_are_found_however_the_stream_is_cut(protocol: str) -> None:
             "SELECT b",
             RequestEffect.READ,
         ),
+        ("SELECT * INTO copy FROM orders", "SELECT orders", RequestEffect.MAY_WRITE),
+        ("SELECT n INTO @n FROM orders", "SELECT orders", RequestEffect.READ),
+        ('WITH a AS (DELETE FROM"b" RETURNING n) SELECT n FROM a', "SELECT a", RequestEffect.MAY_WRITE),
+        ('SELECT a.update, "delete" FROM a FOR NO KEY UPDATE', "SELECT a", RequestEffect.READ),
+        (r"SELECT E'it\'s'; DELETE FROM a WHERE s = ''", "DELETE a", RequestEffect.WRITE),
+        (r"SELECT name'\'; DELETE FROM a WHERE s = ''", "DELETE a", RequestEffect.WRITE),
+        ("""SELECT 2 AS "it's"; DELETE FROM a WHERE s = ''""", "DELETE a", RequestEffect.WRITE),
+        ("SELECT a$b$; DELETE FROM a WHERE a$b$", "DELETE a", RequestEffect.WRITE),
         ("CREATE TABLE orders (id int)", "CREATE TABLE", RequestEffect.WRITE),
         ("DO $$ BEGIN DELETE FROM orders; END $$", "DO", RequestEffect.MAY_WRITE),
         ("SET TIME ZONE 'UTC'", "SET", RequestEffect.ROUTINE),
@@ -150,6 +159,26 @@ def test_a_nested_call_renames_no_commit(first: str, summary: str) -> None:
     session.intent_of(f"BEGIN; {first}")
     session.intent_of("SELECT id, claim(id) FROM jobs; SELECT id FROM orders")
     assert session.intent_of("COMMIT")[:2] == (summary, RequestEffect.MAY_WRITE)
+
+
+@pytest.mark.parametrize(
+    ("query", "shown"),
+    [
+        ("/*controller='sell'*/ DELETE FROM a", "DELETE FROM a"),
+        ("/* a /* b */ SELECT it's */ DELETE/**/FROM a -- /* c\nWHERE s = ''", "DELETE FROM a WHERE s = ''"),
+        (
+            r"""DELETE FROM a WHERE "/*" IN ('/*', E'\'/*', $x$/*$x$) /* b */""",
+            r"""DELETE FROM a WHERE "/*" IN ('/*', E'\'/*', $x$/*$x$)""",
+        ),
+        ("DELETE FROM a /* never closed", "DELETE FROM a"),
+    ],
+)
+def test_the_comments_of_postgresql_change_neither_a_site_nor_a_report(query: str, shown: str) -> None:
+    start = struct.pack(">II", 9, 3 << 16) + b"\0"
+    simple = message(b"Q", query.encode())
+    prepared = message(b"P", b"", query.encode(), b"\0") + run_prepared(b"")
+    assert Conversation().requests(start, simple, prepared)[1:] == [("DELETE a", RequestEffect.WRITE)] * 2
+    assert one_line(query) == shown
 
 
 def test_an_event_has_the_fields_of_the_bundle_format() -> None:
