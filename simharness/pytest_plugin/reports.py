@@ -10,8 +10,7 @@ import os
 import shutil
 from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
-from typing import Final, NamedTuple, Self
+from typing import TYPE_CHECKING, Final, NamedTuple, Self
 
 from _pytest._code.code import ReprEntryNative, ReprExceptionInfo, ReprFileLocation, ReprTraceback
 
@@ -28,6 +27,9 @@ from simharness.search.session_options import Session
 from simharness.simulator.bundle.files import write_file
 from simharness.support.errors import OutsideError, RefusedError
 from simharness.support.safe_repr import without_controls
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 SMALLER_FILE: Final = "smaller.toml"
 """The file in a failure's folder that holds the best result of an unfinished shrink."""
@@ -133,15 +135,9 @@ def _format_findings(reports: Sequence[Report], session: Session, *, is_full: bo
 
 
 def _summarise_finding(finding: Finding) -> str:
-    """Return one line. The place to fix stays, even if the title is long."""
-    lines = list(finding.lines_to_fix)
-    if lines:
-        place = f" at {Path(lines[0].file).name}:{lines[0].line}"
-    else:  # several findings may have the same title
-        place = f": {cut(finding.first.differences[0].requests, COLUMNS // 2)}"
-    if len(lines) > 1:
-        place += f" and {len(lines) - 1} more"
-    ending = f"{place} ({counted(finding.trials, 'trial')})"
+    """Return one line. It names the requests, because several findings may have the same title."""
+    requests = cut(finding.first.differences[0].requests, COLUMNS // 2)
+    ending = f": {requests} ({counted(finding.trials, 'trial')})"
     return cut(finding.cause.title, COLUMNS - len("100. ") - len(ending)) + ending
 
 
@@ -150,11 +146,12 @@ def _describe_other_trials(finding: Finding, *, is_full: bool) -> list[str]:
     if finding.trials == 1:
         return []
     lines = [f"same cause: {finding.extent}"]
-    other_lines = [line for line in finding.lines_to_fix if line != finding.cause.line_to_fix]
-    lines += [cut(f"  also at {line}: {line.source}", COLUMNS) for line in other_lines]
     others = [difference for difference in finding.differences if difference not in finding.first.differences]
     if is_full:
         return lines + [f"  {difference}" for difference in others]
+    first_requests = finding.first.differences[0].requests
+    if requests := dict.fromkeys(other.requests for other in others if other.requests != first_requests):
+        lines.append(cut(f"  also in: {', '.join(requests)}", 2 * COLUMNS))
     shown_subjects = [difference.subject for difference in finding.first.differences]
     if subjects := dict.fromkeys(other.subject for other in others if other.subject not in shown_subjects):
         lines.append(cut(f"  also wrong: {', '.join(subjects)}", 2 * COLUMNS))

@@ -48,8 +48,8 @@ def full_report(
     """Return the report without a limit on its length. The flags are as in `describe`."""
     cause = []
     if trial := _trial(failure, history):
-        cause = trial.cause_lines(is_brief=False)
-        story = _indented(trial.detail_lines())
+        cause = trial.cause_lines()
+        story = _indented(trial.detail_lines(is_brief=False))
     else:
         story = _faults(failure, history, is_brief=False)
         for section in _cluster_sections(history):
@@ -64,8 +64,11 @@ def brief_report(failure: Failure, session: Session, history: History | None, *,
     ending = brief_ending(failure, session, has_page=has_page)
     evidence, steps = explanation(failure, session)
     if trial := _trial(failure, history):
-        opening = trial.cause_lines(is_brief=True) + opening
-        body = _fit_trial(evidence, trial, ROWS - height(opening + ending))
+        details = _indented(trial.detail_lines(is_brief=True))
+        room = ROWS - height(opening + details + ending)
+        tracebacks = short_tracebacks(evidence, max(room - height(trial.cause_lines(room)), _MIN_SHARE))
+        opening = trial.cause_lines(room - height(tracebacks)) + opening
+        body = tracebacks + details
     else:
         room = ROWS - height(opening + ending)
         evidence = without_library_frames(evidence)
@@ -89,12 +92,6 @@ def _calls_rules(failure: Failure) -> bool:
     if failure.replayed is None:
         return failure.kind == RULES_HOLD
     return any(step.rule not in (CHECK, TEARDOWN) for step in failure.replayed.steps)
-
-
-def _fit_trial(evidence: Sequence[str], trial: TrialReport, room: int) -> list[str]:
-    min_trial_height = height(_indented(trial.detail_lines(room=0)))
-    tracebacks = short_tracebacks(evidence, max(room - min_trial_height, _MIN_SHARE))
-    return tracebacks + _indented(trial.detail_lines(room - height(tracebacks)))
 
 
 def _indented(lines: Sequence[str]) -> list[str]:

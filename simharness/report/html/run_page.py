@@ -109,10 +109,10 @@ def _default_span(timeline: Timeline) -> tuple[int, int] | None:
         margin_ns = (instants_ns[-1] - instants_ns[0]) // 4 + 1
         return max(0, instants_ns[0] - margin_ns), min(instants_ns[-1] + margin_ns, timeline.run.end_ns)
     trial = trial_report(timeline.run)
-    if trial is None or not trial.rows:
+    if trial is None or not trial.steps:
         return timeline.fault_to_failure()
-    start_ns = trial.rows[0].at_ns - _TRIAL_MARGIN_NS
-    end_ns = min(trial.rows[-1].at_ns + _TRIAL_MARGIN_NS, timeline.run.end_ns)
+    start_ns = trial.steps[0].at_ns - _TRIAL_MARGIN_NS
+    end_ns = min(trial.steps[-1].at_ns + _TRIAL_MARGIN_NS, timeline.run.end_ns)
     return start_ns, end_ns
 
 

@@ -7,7 +7,6 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 
-from simharness.search.findings import sql_text
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.origins import CodeLine
 
@@ -30,9 +29,9 @@ def operations_by_frame(requests: Sequence[Request]) -> dict[CodeLine, set[tuple
 def best_frame(request: Request, sent_by_frame: Mapping[CodeLine, set[tuple[str, str]]]) -> CodeLine | None:
     """Return the frame that contains the SQL, or else the innermost frame that does not just pass a call on."""
     frames = list(_without_overrides(stack_of(request)))
-    verb = sql_text.verb_of(request.text)
+    verb, _, arguments = request.text.partition(" ")
     for frame in frames:
-        if verb and f"{verb} " in frame.source:
+        if request.dialect and arguments and f"{verb.upper()} " in frame.source:
             return frame
     for frame, caller in pairwise(frames):
         # A helper, such as `query(sql)`, sends more kinds of calls than each line that uses it.

@@ -1,20 +1,24 @@
 """Finds the cause of a failed trial.
 
-`trial_log.py` lists the trial's statements. `races.py` and `partial_writes.py` look for the pattern of each
-anomaly in that log. A wrong name is worse than none, so a trial that fits no pattern gets a plain title.
+`trial_log.py` lists the trial's calls, `steps.py` chooses those that a report shows, and `anomalies.py` names
+the plain cases. Any other trial gets a title that only says what is wrong.
 """
 
+from typing import Final
+
 from simharness.search.failures import Failure
-from simharness.search.findings import races
-from simharness.search.findings.partial_writes import partial_write
-from simharness.search.findings.trial_log import TrialLog, read_trial
-from simharness.search.trial_cause import Cause
+from simharness.search.findings.anomalies import find_pattern
+from simharness.search.findings.steps import steps_of
+from simharness.search.findings.trial_log import TrialLog, read_trial, table_name
+from simharness.search.trial_cause import Cause, Rank, best_steps
 from simharness.simulator.engine.call_trace import CallTrace, read_messages, requests_of
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.run import simulate
 from simharness.support.errors import OperationalError
 from simharness.support.run_context.debugging import debugging
 from simharness.support.run_context.recording import from_recording
+
+_MAX_STEPS: Final = 16
 
 
 @debugging(None)  # a `breakpoint()` in the user's code must not stop the replay
@@ -31,29 +35,36 @@ def diagnose(failure: Failure, kinds: KindRegistry) -> Cause:
     except OperationalError:  # only the extra run was disturbed, so the failure is still valid
         log = None
     if log is None:
-        return Cause(anomaly=None, table="", title=failure.signature)
+        return Cause(anomaly=None, title=failure.signature)
     return cause_of(log)
 
 
 def cause_of(log: TrialLog) -> Cause:
-    """Return the most specific cause that the log proves."""
-    if not log.trial.is_race:
-        return partial_write(log) or _unnamed_cause(log)
-    missed = races.missed_writes(log)
-    return (
-        races.deadlock(log)
-        or races.lost_update(log, missed)
-        or races.check_then_insert(log, missed)
-        or races.stale_read(log, missed)
-        or _unnamed_cause(log)
-    )
+    """Return the conflicting statements of a trial, under the name of their anomaly if that is plain."""
+    if pattern := find_pattern(log):
+        steps = [step for step in steps_of(log, pattern.calls) if step.rank <= Rank.LOCK]
+        return Cause(
+            anomaly=pattern.anomaly,
+            tables=pattern.tables,
+            title=pattern.title,
+            steps=best_steps(steps, _MAX_STEPS),
+            usual_fix=pattern.usual_fix,
+        )
+    steps = [step for step in steps_of(log) if step.rank is not Rank.REST]
+    tables = _differing_tables(log)
+    return Cause(anomaly=None, tables=tables, title=_plain_title(log, tables), steps=best_steps(steps, _MAX_STEPS))
 
 
-def _unnamed_cause(log: TrialLog) -> Cause:
-    table = ""
-    if log.differences:
-        table = log.differences[0].table
-        subject = f"Unexpected state of {table}"
+def _differing_tables(log: TrialLog) -> tuple[str, ...]:
+    """Prefer the tables that a statement writes. Others, such as a response, often just follow from those."""
+    tables = sorted({row.table for row in log.differences})
+    written = {table for call in log.calls if call.sql for table in call.sql.written_tables}
+    return tuple([table for table in tables if table_name(table) in written] or tables)
+
+
+def _plain_title(log: TrialLog, tables: tuple[str, ...]) -> str:
+    if tables:
+        subject = f"Unexpected state of {tables[0]}"
     elif log.found and log.found.answers:
         subject = log.found.answers.subject.capitalize()
     elif log.errors:
@@ -62,5 +73,4 @@ def _unnamed_cause(log: TrialLog) -> Cause:
         subject = f"Unhandled {class_name}"
     else:
         subject = f"Failure of {' and '.join(dict.fromkeys(log.request_names)) or 'a request'}"
-    title = f"{subject} {'in a race' if log.trial.is_race else 'after a fault'}"
-    return Cause(anomaly=None, table=table, title=title)
+    return f"{subject} {'in a race' if log.trial.is_race else 'after a fault'}"

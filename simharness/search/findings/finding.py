@@ -1,6 +1,6 @@
 """A *finding* is a group of failed trials with the same cause. Only its first trial is confirmed and reported.
 
-Grouping rests on a guess, so a finding keeps the exact differences and the lines to fix of all its trials.
+Grouping rests on a guess, so a finding keeps the exact differences of all its trials.
 
 Each trial arrives as a `Failure` with at least one entry in `differences`. Its `inconsistency` tells what is wrong:
 
@@ -20,13 +20,11 @@ from simharness.search.coverage.fault_coverage import counted
 from simharness.search.failures import Failure
 from simharness.search.trial_cause import Anomaly, Cause
 from simharness.simulator.process_formats.consistency import Difference, RowDifference
-from simharness.simulator.process_formats.origins import CodeLine
 from simharness.simulator.scenario.scenario import trial_of
 
 _ORDER_OF_ANOMALIES: Final = (
     Anomaly.LOST_UPDATE,
     Anomaly.CHECK_THEN_INSERT,
-    Anomaly.STALE_READ,
     Anomaly.PARTIAL_WRITE,
     None,
     Anomaly.DEADLOCK,
@@ -42,7 +40,6 @@ class Finding:
     """The trial that has shown it first. It has a `cause`."""
     trials: int = 0
     differences: dict[Difference, None] = field(default_factory=dict)
-    lines_to_fix: dict[CodeLine, None] = field(default_factory=dict)
 
     @property
     def cause(self) -> Cause:
@@ -54,8 +51,6 @@ class Finding:
         """Count a failed trial. One that only repeats known differences has no `cause`."""
         self.trials += 1
         self.differences.update(dict.fromkeys(failure.differences))
-        if failure.cause and failure.cause.line_to_fix:
-            self.lines_to_fix[failure.cause.line_to_fix] = None
 
     def has_cause_of(self, failure: Failure) -> bool:
         """Tell whether a trial belongs to this finding. The trial must have a `cause`."""
@@ -94,29 +89,24 @@ def _wrong_rows(failure: Failure) -> list[RowDifference]:
 class _GroupKey(NamedTuple):
     """Two trials belong to one finding if the same rule applies to both, and gives the same values."""
 
-    rule: Literal["stale_read", "anomaly", "only_errors", "wrong_state", "wrong_answers"]
+    rule: Literal["named_race", "only_errors", "wrong_answers", "race", "fault"]
     values: Hashable
 
 
 def _group_key(failure: Failure) -> _GroupKey:
-    """Group by the diagnosed cause if it is specific enough, and otherwise by symptoms."""
+    """Group races by their tables, because one bug shows in many pairs of requests. Group faults by their request."""
     assert failure.cause is not None
     cause = failure.cause
-    if cause.anomaly is Anomaly.STALE_READ:
-        # Many reads of one table go stale harmlessly, and would hide the one read that matters.
-        return _GroupKey("stale_read", (cause.table, cause.line_to_fix))
-    if cause.anomaly is not None and cause.table:
-        return _GroupKey("anomaly", (cause.anomaly, cause.table, cause.request))
-    return _symptom_key(failure)
-
-
-def _symptom_key(failure: Failure) -> _GroupKey:
+    if cause.anomaly is not None and _is_race(failure):
+        return _GroupKey("named_race", (cause.anomaly, cause.tables))
     errors = frozenset(difference.subject for difference in failure.differences if difference.is_error)
     if failure.inconsistency is None:
         return _GroupKey("only_errors", (_is_race(failure), errors))
-    if failure.inconsistency.serial:
-        # Unlike the exact differences, these subjects do not count the rows.
-        row_subjects = frozenset(subject for row in _wrong_rows(failure) for subject in row.subjects)
-        return _GroupKey("wrong_state", (_is_race(failure), errors, row_subjects))
-    # A whole `Difference` includes its requests. A subject such as `status 500` says nothing about other requests.
-    return _GroupKey("wrong_answers", frozenset(failure.differences))
+    if not failure.inconsistency.serial:
+        # A whole `Difference` includes its requests. A subject such as `status 500` says nothing about other requests.
+        return _GroupKey("wrong_answers", frozenset(failure.differences))
+    if _is_race(failure):
+        # A diagnosis that was disturbed has no tables.
+        return _GroupKey("race", (errors, cause.tables or cause.title))
+    # Each fault point of a handler without a transaction leaves other tables wrong.
+    return _GroupKey("fault", (errors, cause.anomaly, failure.differences[0].requests))

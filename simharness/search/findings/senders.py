@@ -160,7 +160,7 @@ def _overlap(one: Request, other: Request) -> bool:
 
 def _connection_name(connection: Connection, connections: Sequence[Connection], servers: set[str]) -> str:
     """Name a connection whose sender is in doubt, as in `worker` or `web connection B`."""
-    peer, _ = connection
+    peer, _, _ = connection
     of_peer = [other for other in connections if other[0] == peer]
     if len(of_peer) == 1 and peer not in servers:
         return peer

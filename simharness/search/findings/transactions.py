@@ -4,19 +4,43 @@ Each `Request` here is the record of one call (see `trial_log.py`). Sequences mu
 """
 
 from collections.abc import Sequence
+from enum import Enum, auto
 
-from simharness.search.findings import sql_text
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.interactions import RequestEffect
 
 Transaction = Sequence[Request]
 """The statements of one transaction, or a single call outside of any."""
-Connection = tuple[str, int]
+Connection = tuple[str, str, int]
+
+
+class Control(Enum):
+    """The statements that control a transaction."""
+
+    BEGIN = auto()
+    COMMIT = auto()
+    ROLLBACK = auto()
+    SAVEPOINT = auto()
+    ROLLBACK_TO = auto()
+
+
+def control_of(text: str) -> Control | None:
+    """Return the kind of a statement that controls a transaction, or None for any other text."""
+    match text.upper().rstrip("; ").split():
+        case ["BEGIN", *_] | ["START", "TRANSACTION", *_]:
+            return Control.BEGIN
+        case ["COMMIT" | "END", *_]:
+            return Control.COMMIT
+        case ["ROLLBACK" | "ABORT", *words]:
+            return Control.ROLLBACK_TO if "TO" in words else Control.ROLLBACK
+        case ["SAVEPOINT", _]:
+            return Control.SAVEPOINT
+    return None
 
 
 def connection_of(call: Request) -> Connection:
     """Return what identifies the connection of a call. SQLite numbers its connections within each peer."""
-    return call.client, call.connection
+    return call.client, call.server, call.connection
 
 
 def ran_at_ns(request: Request) -> int:
@@ -30,11 +54,11 @@ def ran_at_ns(request: Request) -> int:
 
 
 def group_transactions(requests: Sequence[Request]) -> list[list[Request]]:
-    """Split each connection's calls into transactions. Skip routine calls, unless they begin or end a transaction."""
+    """Split each connection's calls into transactions. Skip routine calls, unless they control a transaction."""
     transactions: list[list[Request]] = []
     latest: dict[Connection, list[Request]] = {}
     for request in requests:
-        if request.effect is RequestEffect.ROUTINE and not sql_text.is_control(request.text):
+        if request.effect is RequestEffect.ROUTINE and not control_of(request.text):
             continue
         connection = connection_of(request)
         if connection not in latest or not latest[connection][-1].keeps_locks:
@@ -45,15 +69,17 @@ def group_transactions(requests: Sequence[Request]) -> list[list[Request]]:
 
 
 def undone_by_savepoints(requests: Sequence[Request]) -> set[Request]:
-    """Return the statements that `ROLLBACK TO` has undone, although their transaction may commit."""
+    """Return the statements that `ROLLBACK TO` has undone, from their SAVEPOINT on. Their transaction may commit."""
     undone: set[Request] = set()
     savepoints: dict[tuple[Connection, str], int] = {}
     for index, request in enumerate(requests):
         connection = connection_of(request)
-        if found := sql_text.SETS_SAVEPOINT.match(request.text):
-            savepoints[connection, found[1]] = index
-        elif found := sql_text.ROLLS_BACK_TO.match(request.text):
-            start = savepoints.get((connection, found[1]), index)
+        control = control_of(request.text)
+        name = request.text.rpartition(" ")[2].strip('"`;').lower()
+        if control is Control.SAVEPOINT:
+            savepoints[connection, name] = index
+        elif control is Control.ROLLBACK_TO:
+            start = savepoints.get((connection, name), index)
             undone.update(other for other in requests[start:index] if connection_of(other) == connection)
     return undone
 
@@ -67,9 +93,9 @@ def committed_at_ns(transaction: Transaction) -> int | None:
     last = transaction[-1]
     has_run = last.arrived_at_ns is not None or bool(last.reply)
     # PostgreSQL answers ROLLBACK to the COMMIT of a failed transaction.
-    is_rolled_back = sql_text.ROLLS_BACK.match(last.text) or sql_text.ROLLS_BACK.match(last.reply)
+    is_rolled_back = Control.ROLLBACK in (control_of(last.text), control_of(last.reply))
     if not has_run or last.is_error or is_rolled_back:
         return None
-    if sql_text.COMMITS.match(last.text):
+    if control_of(last.text) is Control.COMMIT:
         return last.arrived_at_ns or last.sent_at_ns
     return None if last.keeps_locks else ran_at_ns(last)

@@ -15,14 +15,20 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.search.findings import sql_text
 from simharness.search.findings.call_frames import best_frame, operations_by_frame
 from simharness.search.findings.senders import HTTP_REQUEST, named_requests, senders_of
-from simharness.search.findings.transactions import committed_at_ns, group_transactions, ran_at_ns, undone_by_savepoints
+from simharness.search.findings.transactions import (
+    Control,
+    committed_at_ns,
+    control_of,
+    group_transactions,
+    ran_at_ns,
+    undone_by_savepoints,
+)
 from simharness.search.program_report import failure_title
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.consistency import (
@@ -40,9 +46,13 @@ from simharness.simulator.scenario.checks import Event, Trace
 from simharness.simulator.scenario.mutations import PeerKill, ProcessExit, Stall
 from simharness.simulator.scenario.scenario import trial_of
 
+if TYPE_CHECKING:
+    from simharness.search.findings.sql_parser import ParsedSql
+
 _ROW_COUNT: Final = re.compile(r"^(?:SELECT|UPDATE|DELETE|INSERT 0) (\d+)")
 """How PostgreSQL says how many rows a statement has returned or changed."""
 _NO_ROWS: Final = re.compile(r"(?:OK, )?0 rows")
+_LOCK_STATEMENTS: Final = ("LOCK ", "UNLOCK ", "BEGIN IMMEDIATE", "BEGIN EXCLUSIVE")
 _EXCEPTION_LINE: Final = re.compile(r"^[\w.]+: .*", re.MULTILINE)
 
 
@@ -52,7 +62,6 @@ class Call:
 
     request: Request
     sender: str
-    is_sql: bool
     transaction: int
     """The number of its transaction in the log. A call outside of a transaction has a number of its own."""
     committed_ns: int | None
@@ -70,21 +79,33 @@ class Call:
         """When the call ran. A held or blocked statement runs long after it was sent."""
         return ran_at_ns(self.request)
 
+    @property
+    def is_sql(self) -> bool:
+        """Whether the call goes to an SQL database."""
+        return self.request.dialect is not None
+
     @cached_property
-    def verb(self) -> str:
-        """The first keyword of a statement that reads or writes rows. Empty for other calls."""
-        return sql_text.verb_of(self.text)
+    def sql(self) -> "ParsedSql | None":
+        """None if the call is not a query about rows, or cannot be parsed."""
+        if self.request.dialect is None:
+            return None
+        from simharness.search.findings.sql_parser import parse_sql  # noqa: PLC0415  # sqlglot is slow to import
+
+        return parse_sql(self.text, self.request.dialect)
+
+    @property
+    def control(self) -> Control | None:
+        """None unless the call is a statement such as COMMIT."""
+        return None if self.sql else control_of(self.text)
 
     @cached_property
     def tables(self) -> list[str]:
-        """What the call reads or writes. An HTTP call has no tables."""
-        if HTTP_REQUEST.match(self.text):
-            return []
-        if not self.verb:
-            return [*self.request.touches]
-        if written := sql_text.written_table(self.text):
-            return [written]
-        return [table_name(name) for name in self.request.touches if "[" not in name]  # `orders[id=1]` is a row
+        """What the call reads or writes. A stored function counts as a table, and an HTTP call has none."""
+        if self.sql and self.sql.tables:
+            return [*self.sql.tables]
+        if self.is_sql:
+            return [table_name(name) for name in self.request.touches if "[" not in name]  # `orders[id=1]` is a row
+        return [] if HTTP_REQUEST.match(self.text) else [*self.request.touches]
 
     @property
     def table(self) -> str:
@@ -94,9 +115,16 @@ class Call:
     @property
     def is_write(self) -> bool:
         """Whether the call tries to change something, even if it is rejected or finds no row."""
-        if self.is_sql:
-            return bool(sql_text.written_table(self.text))
-        return self.request.effect is RequestEffect.WRITE
+        if self.sql:
+            return bool(self.sql.written_tables)
+        return self.request.effect is RequestEffect.WRITE and not self.control
+
+    @property
+    def is_locking(self) -> bool:
+        """Whether a statement explicitly takes or releases a lock."""
+        if self.sql:
+            return self.sql.is_locking
+        return self.is_sql and self.text.upper().startswith(_LOCK_STATEMENTS)
 
     @property
     def is_read(self) -> bool:
@@ -118,15 +146,10 @@ class Call:
         """Whether this is a write that was committed and, as far as we know, has changed something."""
         return self.is_write and self.committed_ns is not None and not self.has_no_rows
 
-    @cached_property
-    def assignments(self) -> dict[str, str]:
-        """The value that an UPDATE gives to each column."""
-        return sql_text.assignments(self.text)
-
-    @cached_property
-    def equalities(self) -> dict[str, str]:
-        """The value that the WHERE clause requires of each column."""
-        return sql_text.equalities(self.text) if self.verb else {}
+    @property
+    def row(self) -> Mapping[str, str]:
+        """See `ParsedSql.row`."""
+        return self.sql.row if self.sql else {}
 
 
 class Incident(NamedTuple):
@@ -175,6 +198,10 @@ class TrialLog:
     def all_differences(self) -> list[RowDifference]:
         """The rows in which the state differs from any serial run."""
         return [row for result in self.found.serial for row in result.rows] if self.found else []
+
+    def calls_after(self, call: Call) -> Sequence[Call]:
+        """Return the calls that ran later than a call."""
+        return self.calls[self.calls.index(call) + 1 :]
 
     @property
     def differing_tables(self) -> list[str]:
@@ -302,17 +329,13 @@ def sqlite_requests(events: Sequence[Event]) -> list[Request]:
             arrived_at_ns=ran_ns,
             replied_at_ns=ran_ns,
             touches=tuple([table for table in visit.tables if table != UNKNOWN_TABLE]),
-            keeps_locks=visit.is_uncommitted or sql_text.BEGINS.match(visit.text) is not None,
-            connection=-visit.connection,  # see `_is_sqlite`
+            keeps_locks=visit.is_uncommitted or control_of(visit.text) is Control.BEGIN,
+            connection=visit.connection,
             origin=visit.origin,
+            dialect="sqlite",
         )
         requests.append(request)
     return requests
-
-
-def _is_sqlite(request: Request) -> bool:
-    """SQLite and TCP both number their connections from 1. `sqlite_requests` negates its numbers to keep them apart."""
-    return request.connection < 0
 
 
 def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) -> list[Call]:
@@ -322,23 +345,18 @@ def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) 
     undone = undone_by_savepoints(in_order)
     senders = senders_of(transactions, http_requests)
     sent_by_frame = operations_by_frame(requests)
-    # The text alone does not tell `SET key value` or `CREATE TABLE` from other protocols. SQLite has no server.
-    sql_servers = {request.server for request in requests if not _is_sqlite(request) and _is_query(request)}
     calls = []
     for number, (transaction, sender) in enumerate(zip(transactions, senders, strict=True)):
         committed_ns = committed_at_ns(transaction)
         for request in transaction:
+            if control_of(request.text) is Control.SAVEPOINT and request not in undone:
+                continue  # an ORM sets many savepoints, and one matters only if it is rolled back to
             call = Call(
                 request=request,
                 sender=sender,
-                is_sql=_is_sqlite(request) or request.server in sql_servers,
                 transaction=number,
                 committed_ns=None if request.is_error or request in undone else committed_ns,
                 line=best_frame(request, sent_by_frame),
             )
             calls.append(call)
     return sorted(calls, key=lambda call: call.at_ns)
-
-
-def _is_query(request: Request) -> bool:
-    return bool(sql_text.verb_of(request.text) and request.touches)  # Redis has a SELECT too, without a table

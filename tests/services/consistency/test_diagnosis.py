@@ -1,4 +1,4 @@
-"""The names of anomalies, from data alone. `trial_scripts.py` explains the scripts."""
+"""The conflicting statements and the names of anomalies, from data alone. `trial_scripts.py` explains the scripts."""
 
 from dataclasses import replace
 
@@ -63,30 +63,33 @@ UNDONE = """
     2 COMMIT
     1 UPDATE t SET n = 0 WHERE id = 1
 """
+UPSERT = "INSERT INTO t (id, n) VALUES (1, 2) ON CONFLICT (id) DO UPDATE SET n = EXCLUDED.n -> INSERT 0 1"
 N = changed("t", "n")
 
 
+def with_last_read(query):
+    return LOST_UPDATE.replace("1 UPDATE", f"1 {query}\n1 UPDATE")
+
+
+def lines_of(cause):
+    return [step.line.line for step in cause.steps if step.line]
+
+
 @pytest.mark.parametrize(
-    ("log", "title", "lines", "line_to_fix"),
+    ("log", "title", "lines"),
     [
-        (race(LOST_UPDATE, N), "Lost update of t.n", [1, 2, 3], 3),
-        (race(LOST_UPDATE, changed("shop.t", "n.credit")), "Lost update of t.n", [1, 2, 3], 3),
-        (race(SESSION, missing("observe")), "Lost update of session:*", [1, 2, 3], 3),
-        (race(DUPLICATE, extra("t")), "Check-then-insert on t", [1, 2, 3], 1),
-        (race(DUPLICATE.rstrip() + " -> ERROR 1062", error="IntegrityError"), "Check-then-insert on t", [1, 2, 3], 1),
-        (race(DUPLICATE, error="UNIQUE constraint failed: t.name"), "Check-then-insert on t", [1, 2, 3], 1),
-        (race(STALE, extra("gifts")), "Stale read of tokens", [1, 2, 3], 1),
-        (race(STALE), "Stale read of tokens", [1, 2, 3], 1),
-        (race(SKEW, changed("response to GET /sum", "body")), "Stale read of t", [1, 2, 4], 1),
-        (crash(PAID_ALONE, missing("parcels")), "Partial write in POST /a", [1], 1),
-        (crash(STARTS_OVER, extra("orders")), "Partial write in POST /a", [1, 3], 1),
+        (race(LOST_UPDATE, N), "Lost update of t.n", [1, 2, 3]),
+        (race(LOST_UPDATE, changed("shop.t", "n.credit")), "Lost update of t.n", [1, 2, 3]),
+        (race(f"1 SELECT n FROM t WHERE id = 1\n2 {UPSERT}\n1 {UPSERT}", N), "Lost update of t.n", [1, 2, 3]),
+        (race(with_last_read("SELECT * FROM t WHERE name = 'b'"), N), "Lost update of t.n", [1, 2, 4]),
+        (race(DUPLICATE, extra("t")), "Check-then-insert on t", [1, 2, 3]),
+        (crash(PAID_ALONE, missing("parcels")), "Partial write in POST /a", [1]),
     ],
 )
-def test_an_anomaly_has_its_name_its_proof_and_its_line(log, title, lines, line_to_fix):
+def test_a_plain_anomaly_has_its_name_its_statements_and_advice(log, title, lines):
     cause = cause_of(log)
-    assert cause.title == title
-    assert [step.line.line for step in cause.proof if step.line] == lines
-    assert cause.line_to_fix.line == line_to_fix
+    assert (cause.title, lines_of(cause)) == (title, lines)
+    assert cause.usual_fix
 
 
 @pytest.mark.parametrize(
@@ -96,97 +99,69 @@ def test_an_anomaly_has_its_name_its_proof_and_its_line(log, title, lines, line_
         pytest.param(race(LOST_UPDATE.replace("*", "m"), N), id="another column"),
         pytest.param(race(LOST_UPDATE.replace("2 UPDATE", "2 BEGIN\n2 UPDATE") + "2 ROLLBACK", N), id="rolled back"),
         pytest.param(race(LOST_UPDATE.replace("5 WHERE id = 1", "5 -> OK, 0 rows affected"), N), id="no row changed"),
+        pytest.param(race(LOST_UPDATE.replace("n = 0", "n = n + 1"), N), id="an increment in SQL"),
+        pytest.param(race(LOST_UPDATE.replace("0 WHERE", "0 WHERE m = 0 AND"), N), id="optimistic, without a reply"),
+        pytest.param(race(with_last_read("SELECT n FROM t WHERE id = 1"), N), id="read again"),
+        pytest.param(race("1 SELECT pg_advisory_lock(1)" + LOST_UPDATE, N), id="under a lock"),
         pytest.param(race(UNDONE, N), id="rolled back to a savepoint"),
         pytest.param(race(DUPLICATE.replace("'a' ->", "'b' ->"), extra("t")), id="a check for another row"),
+        pytest.param(race(DUPLICATE.replace("SELECT 0", "SELECT 1"), extra("t")), id="a check that finds a row"),
+        pytest.param(race(DUPLICATE.replace(" ->", " FOR UPDATE ->"), extra("t")), id="a locking check"),
         pytest.param(race(DUPLICATE, error="KeyError"), id="an unrelated error"),
-        pytest.param(race(STALE.replace("1 INSERT", "2 INSERT"), extra("gifts")), id="the reader does nothing"),
         pytest.param(crash("1 BEGIN\n1! INSERT INTO t VALUES (1)", missing("parcels")), id="nothing committed"),
         pytest.param(crash("1! INSERT INTO t VALUES (1)\n2 INSERT INTO t VALUES (1)", extra("t")), id="done twice"),
+        pytest.param(crash(PAID_ALONE, changed("response to POST /a", "body")), id="only the response differs"),
     ],
 )
-def test_without_proof_there_is_no_name(log):
+def test_without_proof_there_are_statements_but_no_name_and_no_advice(log):
     cause = cause_of(log)
-    assert (cause.anomaly, cause.proof) == (None, ())
+    assert (cause.anomaly, cause.usual_fix) == (None, "")
+    assert lines_of(cause)
 
 
 @pytest.mark.parametrize(
-    ("earlier_read", "lines"),
+    ("log", "lines"),
     [
-        pytest.param("1 SELECT used FROM tokens WHERE id = 1", [1, 2, 3, 4], id="the same read"),
-        pytest.param("1 SELECT used FROM tokens WHERE id = 1 -> SELECT 0", [2, 3, 4], id="another result"),
-        pytest.param("1 SELECT * FROM tokens", [2, 3, 4], id="another query"),
+        pytest.param(race(STALE, extra("gifts")), [1, 2, 3], id="a stale read"),
+        pytest.param(race(STALE), [1, 2, 3], id="wrong answers"),
+        pytest.param(race(STALE, changed("response to POST /a", "body")), [1, 2, 3], id="the response of a write"),
+        pytest.param(race(SKEW, changed("response to GET /sum", "body")), [1, 2, 3, 4], id="read skew"),
+        pytest.param(race(SESSION, missing("observe")), [1, 2, 3], id="Redis"),
+        pytest.param(race("1 SELECT * FROM users" + STALE, extra("gifts")), [2, 3, 4], id="an unrelated read"),
+        pytest.param(race(STALE.replace("true", "true ?!"), extra("gifts")), [1, 2, 3], id="cannot be parsed"),
+        pytest.param(race(UNDONE, N), [1, 3, 4, 5, 6, 7], id="a savepoint that is rolled back to"),
+        pytest.param(race(UNDONE.replace("ROLLBACK TO", "RELEASE"), extra("t")), [1, 4, 6, 7], id="a released one"),
+        pytest.param(race("1 BEGIN ISOLATION LEVEL REPEATABLE READ" + STALE), [1, 2, 3, 4], id="an isolation level"),
+        pytest.param(crash(STARTS_OVER, extra("orders")), [1, 2, 3], id="a retry"),
     ],
 )
-def test_the_first_of_two_identical_stale_reads_is_the_line_to_fix(earlier_read, lines):
-    cause = cause_of(race(earlier_read + STALE))
-    assert [step.line.line for step in cause.proof] == lines
-    assert cause.line_to_fix.line == lines[0]
-
-
-def test_a_locking_check_does_not_protect_an_absent_row():
-    script = "1 BEGIN" + DUPLICATE.replace(" ->", " FOR UPDATE ->") + "1 COMMIT"
-    cause = cause_of(race(script, extra("t")))
-    assert (cause.title, cause.line_to_fix.line) == ("Check-then-insert on t", 2)
-    assert "locks none" in cause.usual_fix
-
-
-def test_a_locking_poll_is_not_a_stale_read():
-    script = """
-        1 BEGIN
-        1 SELECT id FROM jobs FOR UPDATE SKIP LOCKED -> SELECT 0
-        1 COMMIT
-        2 INSERT INTO jobs VALUES (1)
-        1 INSERT INTO gifts VALUES (1)
-    """
-    assert cause_of(race(script, extra("gifts"))).anomaly is None
+def test_a_trial_without_a_name_shows_its_conflicting_statements(log, lines):
+    cause = cause_of(log)
+    assert (cause.anomaly, lines_of(cause)) == (None, lines)
 
 
 @pytest.mark.parametrize(
-    ("ending", "anomaly"),
+    "lock",
     [
-        ("1 UPDATE t SET m = 2 WHERE path LIKE 'a%'\n2 COMMIT", None),
-        ("1 DELETE FROM t WHERE parent = 1\n2 COMMIT", None),
-        ("1 DELETE FROM t WHERE parent = 7\n2 COMMIT", "stale read"),
-        ("1 DELETE FROM t WHERE id = 1\n2 COMMIT", "stale read"),
-        ("2 COMMIT\n1 DELETE FROM t WHERE parent = 1", "stale read"),
+        "SELECT pg_advisory_lock(7)",
+        "SELECT pg_advisory_unlock(7)",
+        "SELECT pg_try_advisory_xact_lock(hashtext('a'))",
+        "SELECT GET_LOCK('a', 10)",
+        "SELECT RELEASE_LOCK('a')",
+        "SELECT * FROM rooms FOR NO KEY UPDATE",
+        "LOCK TABLE rooms",
+        "BEGIN IMMEDIATE",
     ],
 )
-def test_a_read_is_not_blamed_if_the_write_itself_can_miss_a_row(ending, anomaly):
-    script = """
-        1 SELECT * FROM t WHERE id = 1
-        2 BEGIN
-        2 UPDATE t SET n = n + 1 WHERE id = 1
-        2 INSERT INTO t (parent, path) VALUES (1, 'ab')
-    """
-    assert cause_of(race(script + ending, extra("t"))).anomaly == anomaly
-
-
-def test_a_statement_without_rows_is_still_sql():
-    log = crash(PAID_ALONE, missing("parcels"))
-    schema = Request("web", "db", 90, "CREATE TABLE t (n)", RequestEffect.WRITE, arrived_at_ns=91, replied_at_ns=92)
-    calls = calls_of([*(call.request for call in log.calls), schema], log.http_requests)
-    assert "outbox" not in cause_of(replace(log, calls=calls, faulted_call=calls[0])).usual_fix
-
-
-def test_an_increment_in_sql_is_not_a_lost_update():
-    assert cause_of(race(LOST_UPDATE.replace("n = 0", "n = n + 1"), N)).anomaly != "lost update"
-
-
-@pytest.mark.parametrize(
-    ("value", "anomaly"), [("120", "lost update"), ("'[1]'", "lost update"), ("'007'", "stale read")]
-)
-def test_equal_writes_are_a_lost_update_only_if_the_value_can_grow(value, anomaly):
-    script = LOST_UPDATE.replace("n = 5", f"n = {value}").replace("n = 0", f"n = {value}")
-    assert cause_of(race(script, N)).anomaly == anomaly
+def test_a_lock_is_shown_even_among_many_statements(lock):
+    script = "1 UPDATE t SET n = n + 1\n2 UPDATE t SET n = n * 2\n" * 20 + f"1 {lock}"
+    assert lock in [step.text for step in cause_of(race(script, N)).steps]
 
 
 def test_a_server_without_origins_gets_the_same_name():
     cause = cause_of(race(LOST_UPDATE, N, has_origins=False))
-    assert [(step.sender, step.action) for step in cause.proof] == [
-        ("web connection A", "reads n = 0"),
-        ("web connection B", "writes n = 5"),
-        ("web connection A", "writes n = 0"),
-    ]
+    assert cause.title == "Lost update of t.n"
+    assert [step.sender for step in cause.steps] == ["web connection A", "web connection B", "web connection A"]
 
 
 @pytest.mark.parametrize("error", ["ERROR 40P01: deadlock detected", "ERROR 1213: Deadlock found when trying"])
@@ -196,18 +171,18 @@ def test_a_deadlock_is_named_only_if_the_application_fails(error):
     requests[-1] = requests[-1]._replace(sent_at_ns=requests[-2].sent_at_ns)  # both wait at once
     log = replace(log, calls=calls_of(requests, log.http_requests))
     cause = cause_of(log)
-    assert (cause.title, cause.table, len(cause.proof)) == ("Deadlock on a and b", "a", 4)
+    assert (cause.title, lines_of(cause)) == ("Deadlock on a and b", [3, 4, 5, 6])
     assert cause_of(replace(log, errors=[])).anomaly is None
 
 
 def test_a_deadlock_that_is_retried_explains_no_later_error():
     retry = "1 ROLLBACK\n2 COMMIT\n1 UPDATE a SET n = 1"
-    script = DEADLOCK.replace("ERROR", "ERROR: deadlock detected") + retry
+    script = DEADLOCK.replace("ERROR", "ERROR 40P01: deadlock detected") + retry
     assert cause_of(race(script, error="KeyError")).title == "Unhandled KeyError in a race"
 
 
 def test_work_that_a_worker_does_is_not_left_undone():
-    log = crash("1! INSERT INTO jobs VALUES (1)\n2 UPDATE t SET n = 1", N)
+    log = crash("1! INSERT INTO jobs VALUES (1)\n2 INSERT INTO t VALUES (1)", missing("t"))
     enqueue, update = [call.request for call in log.calls]
     calls = calls_of([enqueue, update._replace(client="worker", origin=None)], log.http_requests)
     assert cause_of(replace(log, calls=calls, faulted_call=calls[0])).anomaly is None

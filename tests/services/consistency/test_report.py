@@ -1,16 +1,18 @@
 """The report of a trial, from data alone."""
 
+import re
+
 import pytest
 
 from simharness.report.story.difference_table import brief_table_lines
 from simharness.report.story.short_text import height
 from simharness.report.story.trial_report import TrialReport
-from simharness.report.story.trial_rows import Rank, ReportRow, rows_of
 from simharness.search.findings.diagnosis import cause_of
 from simharness.search.findings.senders import named_requests
-from simharness.search.findings.sql_text import short_sql
+from simharness.search.findings.steps import steps_of
 from simharness.search.findings.trial_log import TrialLog, calls_of, sqlite_requests
 from simharness.search.program_report import ignored_errors
+from simharness.search.trial_cause import Cause, Rank, TrialStep
 from simharness.services.consistency.conductor import TrialConductor
 from simharness.services.consistency.oracle import Oracle
 from simharness.simulator.engine.call_trace import Request
@@ -31,12 +33,17 @@ def post(start, end, path):
     return call(start, end, text=f"POST {path}", route="test web")
 
 
-def report_of(log, rows=None):
-    return TrialReport(log, cause_of(log), rows_of(log) if rows is None else rows)
+def report_of(log):
+    return TrialReport(log, cause_of(log), steps_of(log))
 
 
-def brief_lines(*differences, rows=()):
-    return report_of(TrialLog(trial=PAIR, found=finding(*differences)), rows).lines(28)
+def step(text, rank=Rank.CONFLICT, **fields):
+    return TrialStep(at_ns=0, sender="A", text=text, rank=rank, **fields)
+
+
+def brief_lines(*differences, steps=()):
+    cause = Cause(anomaly=None, title="", steps=tuple(steps))
+    return TrialReport(TrialLog(trial=PAIR, found=finding(*differences)), cause).lines(28)
 
 
 @pytest.mark.parametrize(
@@ -58,9 +65,9 @@ def test_without_origins_a_statement_names_its_request_only_without_doubt(calls,
 
 def test_files_with_one_name_are_told_apart():
     paths = ["shop/models/cart.py", "shop/views/cart.py", "shop/tasks.py"]
-    rows = [ReportRow(0, "A", "COMMIT", Rank.ANSWER, line=CodeLine(path, 1, "pay")) for path in paths]
-    places = [line.split()[-1] for line in brief_lines(rows=rows)[-3:]]
-    assert places == ["[shop/models/cart.py:1]", "[shop/views/cart.py:1]", "[tasks.py:1]"]
+    steps = [step("COMMIT", line=CodeLine(path, 1, "pay")) for path in paths]
+    places = [line.split()[0] for line in brief_lines(steps=steps)[2:5]]
+    assert places == ["shop/models/cart.py:1", "shop/views/cart.py:1", "tasks.py:1"]
 
 
 def test_origins_name_requests_and_tell_the_runs_of_a_job_apart():
@@ -84,7 +91,7 @@ def test_simultaneous_requests_are_numbered_by_name():
     assert "[1] POST /a" not in named_requests([sent[1]] * 2, PAIR, finding(requests=("POST /a", "POST /a #2")))
 
 
-def test_a_report_leads_with_its_proof_and_never_cuts_the_differing_column():
+def test_a_report_leads_with_its_statements_and_never_cuts_the_differing_column():
     others = ", ".join(f'"column_{number}" = {number}' for number in range(30))
     table = "t" * 70
     script = """
@@ -94,16 +101,17 @@ def test_a_report_leads_with_its_proof_and_never_cuts_the_differing_column():
     """.replace("TABLE", table).replace("OTHERS", others)
     lines = report_of(race(script, changed(table, "numchild"))).lines(28)
     assert lines[0] == f"Lost update of {table}.numchild"
-    assert lines[5].split() == ["[1]", "POST", "/a", "writes", "numchild", "=", "0", "app.py:3"]
-    assert "SET numchild = 0" in lines[6]
+    assert lines[5] == "  [1] POST /a"
+    assert lines[6].startswith(f'    app.py:3  UPDATE {table} ... "numchild" = 0')
 
 
 @pytest.mark.parametrize("error", ["", "UNIQUE constraint failed: t.n"], ids=["server", "SQLite"])
 def test_a_short_report_shows_the_reads_before_a_rejected_write_and_the_statuses(error):
-    script = "1 SELECT n FROM users\n1 UPDATE log SET n = 1\n" * 9 + "1 SELECT n FROM t\n1 INSERT INTO t VALUES (1)"
+    script = "1 SELECT n FROM users\n1 UPDATE log SET n = 1\n" * 9
+    script += "1 SELECT n FROM t\n2 INSERT INTO t VALUES (2)\n1 INSERT INTO t VALUES (1)"
     log = race(script if error else f"{script} -> ERROR", error=error or "IntegrityError")
     text = str(report_of(log).lines(0))
-    assert [text.count(part) for part in ("FROM t", "INTO t", "users", "is answered")] == [1, 1, 0, 2]
+    assert [text.count(part) for part in ("FROM t", "INTO t", "users", "is answered")] == [1, 2, 0, 2]
 
 
 def test_broker_traffic_does_not_displace_sql():
@@ -114,42 +122,38 @@ def test_broker_traffic_does_not_displace_sql():
 
 def test_a_poll_is_listed_once():
     polls = [call(at, at + 1, 1, f"GET lock {at}", "worker redis")._replace(effect=RequestEffect.READ) for at in (2, 4)]
-    assert len(rows_of(TrialLog(trial=PAIR, found=None, calls=calls_of(polls, {})))) == 1
+    assert len(steps_of(TrialLog(trial=PAIR, found=None, calls=calls_of(polls, {})))) == 1
 
 
+@pytest.mark.parametrize("length", [1, 70, 700])
 @pytest.mark.parametrize(
-    ("sql", "short"),
+    "sql",
     [
-        ('SELECT "t"."LONG", "t"."n" FROM "t" WHERE "t"."id" = 1.5', "SELECT n, ... FROM t WHERE id = 1.5"),
-        (
-            "UPDATE `t` SET `LONG` = ', n WHERE ', `n` = f(1, 2) WHERE a = 'b.c'",
-            "UPDATE t SET n = f(1, 2), ... WHERE a = 'b.c'",
-        ),
-        (
-            "INSERT INTO t (LONG, n) VALUES (f(1, 2), 3) RETURNING id",
-            "INSERT INTO t (n, ...) VALUES (3, ...) RETURNING id",
-        ),
+        'SELECT "t"."LONG", "t"."n" FROM "t" WHERE "t"."id" = 1.5',
+        "UPDATE `t` SET `LONG` = ', n WHERE ', `n` = f(1, 2) WHERE a = 'b.c'",
+        "INSERT INTO t (LONG, n) VALUES (f(1, 2), 3) RETURNING id",
+        "WITH oldest AS (SELECT LONG FROM t) UPDATE t SET n = 1 FROM oldest WHERE t.id = oldest.id",
     ],
 )
-def test_long_statements_keep_the_columns_that_differ(sql, short):
-    assert short_sql(sql.replace("LONG", "c" * 70), ["n"]) == short
+def test_a_quoted_statement_only_loses_parts_and_marks_each_gap(sql, length):
+    sql = sql.replace("LONG", "z" * length)
+    quoted = brief_lines(changed("t", "n"), steps=[step(sql)])[2].strip()
+    assert re.fullmatch(".+".join(map(re.escape, quoted.split("..."))), sql)
 
 
-@pytest.mark.parametrize("start", ["INSERT INTO", "  UPDATE", "DELETE FROM", f"SELECT {'c' * 40} FROM"])
+@pytest.mark.parametrize("start", ["INSERT INTO", "UPDATE", "DELETE FROM", f"SELECT {'c' * 40} FROM"])
 @pytest.mark.parametrize("reply", ["", "ERROR 23505: duplicate key"])
 def test_a_cut_statement_keeps_its_table_and_the_start_of_its_error(start, reply):
-    row = ReportRow(0, "web connection A", f"{start} {'t' * 24} {'x' * 90}", Rank.SUSPECT, f"{reply} {'y' * 90}")
-    line = brief_lines(rows=[row])[-1]
+    line = brief_lines(steps=[step(f"{start} {'t' * 24} {'x' * 90}", outcome=f"{reply} {'y' * 90}")])[2]
     assert ("t" * 24 in line, reply in line, height([line])) == (True, True, 1)
 
 
 def test_a_short_report_keeps_the_important_row():
-    rows = [ReportRow(at, "A", "y" * 500, Rank.SQL_READ) for at in range(50)]
-    rows.append(ReportRow(60, "B", "COMMIT", Rank.DISTURBED))
+    steps = [*[step("y" * 500)] * 50, step("COMMIT", rank=Rank.CENTRAL)]
     differences = [changed(f"t{number}", "n", expected="2" * 90) for number in range(20)]
-    lines = brief_lines(*differences, rows=rows)
+    lines = brief_lines(*differences, steps=steps)
     assert height(lines) <= 28
-    assert "    B  COMMIT" in lines
+    assert "    COMMIT" in lines
 
 
 @pytest.mark.parametrize("key", [{}, {"id": "4"}, {"name": "k" * 200}])

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from simharness.processes.protocols.sql import effect_of, touched_by
 from simharness.search.findings.senders import named_requests
-from simharness.search.findings.sql_text import is_control, verb_of
+from simharness.search.findings.transactions import Control, control_of
 from simharness.search.findings.trial_log import Incident, TrialLog, calls_of
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.process_formats.consistency import (
@@ -70,8 +70,8 @@ def _log(script, trial, found, *, has_origins):
         sender, _, call = line.strip().partition(" ")
         port = int(sender.rstrip("!"))
         text, _, reply = call.partition(" -> ")
-        if is_control(text):
-            in_transaction[port] = text == "BEGIN"
+        if control_of(text) in (Control.BEGIN, Control.COMMIT, Control.ROLLBACK):
+            in_transaction[port] = control_of(text) is Control.BEGIN
         origin = StatementOrigin(stack=(CodeLine("app.py", number, "view"),), client_port=port)
         request = _request(text, at_ns=10 * number)._replace(
             reply=reply,
@@ -85,8 +85,8 @@ def _log(script, trial, found, *, has_origins):
 
 
 def _request(text, at_ns):
-    if verb_of(text) or is_control(text) or "SAVEPOINT" in text:
-        request = Request("web", "db", at_ns, text, effect_of(text), touches=touched_by(text))
+    if not text.startswith(("GET ", "SET ", "LPUSH ")):
+        request = Request("web", "db", at_ns, text, effect_of(text), touches=touched_by(text), dialect="postgres")
     else:
         command, key, *_ = text.split()
         effect = RequestEffect.READ if command == "GET" else RequestEffect.WRITE
