@@ -41,14 +41,7 @@ def _deadlock(log: TrialLog) -> Pattern | None:
         is_retried = any(call.sender == victim.sender and call.has_effect for call in log.calls_after(victim))
         if not has_failed or is_retried:
             continue
-        # The other statement is answered when the victim's locks are released, at about the time of the error.
-        waiting = [
-            call
-            for call in log.calls
-            if call.request.sent_at_ns < victim.at_ns
-            and victim.request.sent_at_ns < call.at_ns
-            and (call is victim or (call.is_sql and (call.is_write or call.is_locking)))
-        ]
+        waiting = [call for call in log.calls if call is victim or _waits_beside(call, victim)]
         tables = tuple(sorted({call.table for call in waiting if call.table}))
         transactions = {call.transaction for call in waiting}
         writes = [call for call in log.calls if call.transaction in transactions and call.is_write]
@@ -60,6 +53,12 @@ def _deadlock(log: TrialLog) -> Pattern | None:
             usual_fix="take locks in the same order in all transactions, or retry the transaction.",
         )
     return None
+
+
+def _waits_beside(call: Call, victim: Call) -> bool:
+    """Tell whether a statement that needs a lock is open at the same time as the victim of a deadlock."""
+    overlaps = call.request.sent_at_ns < victim.at_ns and victim.request.sent_at_ns < call.at_ns
+    return overlaps and call.is_sql and (call.is_write or call.is_locking)
 
 
 def _lost_update(log: TrialLog) -> Pattern | None:

@@ -18,7 +18,7 @@ _LOCK_FUNCTIONS: Final = ("pg_advisory_", "pg_try_advisory_", "get_lock", "relea
 
 
 class ParsedSql(NamedTuple):
-    """What a query does. The fields from `verb` on describe only its outermost statement."""
+    """The effects of a query. The fields from `verb` on describe only its outermost statement."""
 
     tables: tuple[str, ...]
     """The written tables come first."""
@@ -106,7 +106,8 @@ def _equalities(tree: Any) -> Iterator[tuple[str, str]]:
         if isinstance(condition, exp.And):
             conditions += [condition.right, condition.left]
         elif isinstance(condition, exp.EQ):
-            column, value = condition.left, condition.right
+            column = condition.left
+            value = condition.right
             if isinstance(column, exp.Column) and isinstance(value, exp.Literal):
                 yield column.name.lower(), value.name
 

@@ -100,7 +100,7 @@ class Call:
 
     @cached_property
     def tables(self) -> list[str]:
-        """What the call reads or writes. A stored function counts as a table, and an HTTP call has none."""
+        """The tables or keys that the call uses. A stored function counts as a table, and an HTTP call has none."""
         if self.sql and self.sql.tables:
             return [*self.sql.tables]
         if self.is_sql:

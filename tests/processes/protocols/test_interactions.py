@@ -15,7 +15,7 @@ from simharness.processes.protocols.postgres_text import one_line
 from simharness.processes.protocols.sql import Transaction, effect_of
 from simharness.simulator.engine.call_trace import requests_of
 from simharness.simulator.hosts.host import Send, Wire
-from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, interaction_of
+from simharness.simulator.process_formats.interactions import UNKNOWN_TABLE, Interaction, RequestEffect, interaction_of
 from tests.processes.protocols.support import packets
 from tests.processes.protocols.test_protocols import STREAMS as RECORDED
 
@@ -150,6 +150,19 @@ def test_requests_are_found_however_the_stream_is_cut(protocol: str) -> None:
 def test_a_statement_has_its_verb_and_its_table(sql: str, summary: str, effect: RequestEffect) -> None:
     assert Transaction().intent_of(sql)[:2] == (summary, effect)
     assert effect_of(sql) is effect
+
+
+@pytest.mark.parametrize(
+    ("sql", "tables"),
+    [
+        ("SELECT * FROM a UNION TABLE b", ("a", UNKNOWN_TABLE)),
+        ("SELECT * FROM a STRAIGHT_JOIN b", ("a", UNKNOWN_TABLE)),
+        ("WITH a AS (SELECT max(n) FROM a) SELECT * FROM a", (UNKNOWN_TABLE,)),
+        ("WITH b AS (SELECT max(n) FROM a) SELECT * FROM b", ("a",)),
+    ],
+)
+def test_a_read_names_all_its_tables_or_admits_that_it_cannot(sql: str, tables: tuple[str, ...]) -> None:
+    assert Transaction().intent_of(sql).tables == tables
 
 
 @pytest.mark.parametrize(("first", "summary"), [("SELECT 2", "COMMIT"), ("SELECT take()", "COMMIT of SELECT take()")])

@@ -13,7 +13,8 @@ from tests.services.consistency.trial_scripts import changed, crash, extra, race
 LOST = "1 SELECT * FROM t\n2 UPDATE t SET n = 1, m = 1\n1 UPDATE t SET n = 2, m = 2"
 UNNAMED = "1 UPDATE t SET n = n + 1\n2 UPDATE u SET n = n + 1\n2 UPDATE log SET n = n + 1"
 RETRIED = "1! INSERT INTO t VALUES (1)\n2 INSERT INTO t VALUES (1)\n2 INSERT INTO u VALUES (1)"
-T_N, LOG = changed("t", "n"), changed("log", "n")
+T_N = changed("t", "n")
+LOG = changed("log", "n")
 
 
 def are_one_finding(monkeypatch, first, second, other_requests):
@@ -43,5 +44,6 @@ def test_races_are_grouped_by_anomaly_and_tables(monkeypatch, first, second, is_
 
 @pytest.mark.parametrize(("other_request", "is_same"), [("POST /a", True), ("POST /b", False)])
 def test_faults_are_grouped_by_request(monkeypatch, other_request, is_same):
-    first, second = crash(RETRIED, extra("t")), crash(RETRIED, extra("t"), extra("u"))
+    first = crash(RETRIED, extra("t"))
+    second = crash(RETRIED, extra("t"), extra("u"))
     assert are_one_finding(monkeypatch, first, second, other_request) == is_same
