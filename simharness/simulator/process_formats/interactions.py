@@ -25,6 +25,8 @@ OPEN_SQLITE: Final = "sqlite3.connect"
 UNKNOWN_TABLE: Final = "?"
 """An entry of `Interaction.tables`: the statement also reads from something that we could not identify."""
 
+SqlDialect = Literal["postgres", "mysql", "sqlite"]
+
 
 class RequestEffect(IntEnum):
     """The effect of a request on its receiver's state. The effect of several requests is their maximum."""
