@@ -11,7 +11,6 @@ from typing import Final, NamedTuple
 from simharness.report.story.requests import abbreviated
 from simharness.report.story.short_text import COLUMNS, cut
 from simharness.search.coverage.fault_coverage import counted
-from simharness.search.findings.sql_text import mentions
 from simharness.simulator.process_formats.consistency import Inconsistency, RowDifference
 
 _MAX_BRIEF_ROWS: Final = 5
@@ -93,7 +92,7 @@ def brief_table_lines(table: Table, main_table: str) -> list[str]:
     if not table:
         return []
     heading, *rows = table
-    rows.sort(key=lambda row: not mentions(row[0], [main_table]))
+    rows.sort(key=lambda row: main_table not in row[0])
     shown = [heading, *rows[:_MAX_BRIEF_ROWS]]
     lines = _aligned(shown, _narrowed(_widths(shown), [row[0] for row in shown]))
     if len(rows) > _MAX_BRIEF_ROWS:
