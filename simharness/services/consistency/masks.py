@@ -265,10 +265,13 @@ def adds_up(once: State, twice: State, path: ValuePath) -> bool:
 
     Gains and losses count separately, because a transfer does not change the sum.
     """
-    steps = increases(once, path)
-    totals = increases(twice, path)
-    gained = sum(step for step in steps if step > 0)
-    lost = sum(step for step in steps if step < 0)
-    deviation = abs(sum(total for total in totals if total > 0) - 2 * gained)
-    deviation += abs(sum(total for total in totals if total < 0) - 2 * lost)
-    return deviation < (gained - lost) * _ROUNDING_TOLERANCE
+
+    def gain_and_loss(state: State) -> tuple[Fraction, Fraction]:
+        amounts = increases(state, path)
+        gain = sum((amount for amount in amounts if amount > 0), Fraction())
+        return gain, gain - sum(amounts)
+
+    gain, loss = gain_and_loss(once)
+    total_gain, total_loss = gain_and_loss(twice)
+    deviation = abs(total_gain - 2 * gain) + abs(total_loss - 2 * loss)
+    return deviation < (gain + loss) * _ROUNDING_TOLERANCE

@@ -23,7 +23,7 @@ import networkx as nx
 
 from simharness.processes.shared.table_changes import State, TableRow
 from simharness.services.consistency.compared_form import Masked, encodable, shown, shown_columns, shown_key
-from simharness.services.consistency.isomorphism import are_isomorphic, refine_colours
+from simharness.services.consistency.isomorphism import Colours, are_isomorphic, refine_colours
 from simharness.services.consistency.masks import MaskKind, ValuePath, unix_seconds
 from simharness.services.consistency.states import UNCHANGED, canonical_text, new_ids
 from simharness.simulator.process_formats.consistency import RowDifference
@@ -189,7 +189,7 @@ def _unmatched_places(actual: nx.Graph, expected: nx.Graph) -> tuple[list[_Place
     return _places_among(actual), _places_among(expected)  # the colours cannot locate the difference
 
 
-def _surplus_places(own: nx.Graph, other: nx.Graph, colours: Mapping[Hashable, int]) -> list[_Place]:
+def _surplus_places(own: nx.Graph, other: nx.Graph, colours: Colours) -> list[_Place]:
     """Return the places for which the other graph has no place of the same colour left."""
     available = Counter(colours[place] for place in _places_among(other))
     surplus = []
