@@ -11,6 +11,7 @@ thread that binds a value.
 
 import ctypes
 import re
+import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, suppress
 from functools import partial, wraps
@@ -49,6 +50,7 @@ class GuestStatements:
         self._module = module
         self._execute_unannounced = module.Cursor.execute
         before(module, "connect", self._announce_connect)
+        replace(sys.modules["sqlite3"], "connect", module.connect)  # a template may have imported the package already
         for name in ("execute", "executemany", "executescript"):
             self._wrap_execute(name)
         for name in ("commit", "rollback", "__exit__"):
