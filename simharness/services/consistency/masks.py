@@ -52,7 +52,7 @@ ValuePath = tuple[str | PathStep, ...]
 
 
 class MaskKind(Enum):
-    """What is still compared of a masked value. A path that has several masks counts as `OTHER`."""
+    """Says how a masked value is still compared. A path that has several masks counts as `OTHER`."""
 
     TIME = auto()
     """Compared within a tolerance."""

@@ -216,14 +216,14 @@ class Oracle:
         for row in result.rows:
             actual_count, expected_count = row.counts
             is_extra_or_missing = row.actual is None or row.expected is None
+            count = abs(actual_count - expected_count) if is_extra_or_missing else 1
             for name in row.subjects:
-                row_counts[row.table, name, self._where(row)] += (
-                    abs(actual_count - expected_count) if is_extra_or_missing else 1
-                )
-        return [
-            _StateSubject(table, name, f"{name} ({count}){where}" if count > 1 else f"{name}{where}")
-            for (table, name, where), count in row_counts.items()
-        ]
+                row_counts[row.table, name, self._where(row)] += count
+        subjects = []
+        for (table, name, where), count in row_counts.items():
+            counted_name = f"{name} ({count})" if count > 1 else name
+            subjects.append(_StateSubject(table, name, exact=counted_name + where))
+        return subjects
 
     def _where(self, row: RowDifference) -> str:
         """Say which row differs: by its primary key if no seed changes that, and otherwise by all such values."""
