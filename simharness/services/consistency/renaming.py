@@ -205,14 +205,19 @@ def _places_among(graph: nx.Graph) -> list[_Place]:
 
 
 def _describe_links(place: _Place, graph: nx.Graph) -> str:
-    """Return a value with another place that has it, such as `9, as in api_keys.id (revoked_at=NULL)`."""
+    """Say where else a value occurs, such as `as in api_keys.id (revoked_at=NULL): 9`.
+
+    The value comes last. It differs anyway, and a short report shows only the first difference of two texts.
+    """
     links = [node for node in graph[place] if node is not place.row]
-    others = list(dict.fromkeys(other for link in links for other in graph[link] if other is not place))
-    value = shown(place.masked)
-    if not others:
-        is_at_other_path = any(isinstance(link.label, frozenset) for link in links)
-        return f"{value}, as in {'another' if is_at_other_path else 'no other'} changed value"
-    first = others[0]
-    columns = ", ".join(f"{name}={shown(column)}" for name, column in first.row.columns.items())
-    more = f" and {len(others) - 1} more" if len(others) > 1 else ""
-    return encodable(f"{value}, as in {'.'.join(first.masked.mask.name)} ({columns}){more}")
+    others = list(dict.fromkeys(other for link in links for other in link.places if other is not place))
+    if others:
+        row = others[0].row
+        columns = ", ".join(f"{name}={shown(value)}" for name, value in row.columns.items() if name not in row.key)
+        more = f" and {len(others) - 1} more" if len(others) > 1 else ""
+        where = f"as in {'.'.join(others[0].masked.mask.name)} ({columns}){more}"
+    elif any(isinstance(link.label, frozenset) for link in links):
+        where = "also elsewhere"
+    else:
+        where = "only here"
+    return encodable(f"{where}: {shown(place.masked)}")

@@ -81,8 +81,8 @@ def test_a_wrong_reference_is_shown_with_the_row_that_it_refers_to() -> None:
     (row,) = differences(state(2, 2), state(2, 3), list(learn_masks(state(2, 3), state(9, 10))))
     assert (row.table, row.actual, row.expected) == (
         "accounts",
-        {"signs_with": "2, as in keys.id (id=2, is_live=false)"},
-        {"signs_with": "3, as in keys.id (id=3, is_live=true)"},
+        {"signs_with": "as in keys.id (is_live=false): 2"},
+        {"signs_with": "as in keys.id (is_live=true): 3"},
     )
 
 
