@@ -28,6 +28,8 @@ class TableChanges(msgspec.Struct, frozen=True, kw_only=True):
     id_tables: dict[str, str] = {}
     """From the database's catalogue: maps each foreign key to the table whose primary key it holds, in the end.
     A primary key that the database generates maps to its own table."""
+    is_response: bool = False
+    """Whether this is no table, but holds the bodies of the responses to one request."""
 
 
 State = dict[str, TableChanges]

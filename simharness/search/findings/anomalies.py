@@ -109,7 +109,7 @@ def _check_then_insert(log: TrialLog) -> Pattern | None:
     inserts = [call for call in log.calls if call.has_effect and call.table in tables and _is_plain_insert(call)]
     for insert in inserts:
         for check in _reads_before(log, insert):
-            if check.reply and not check.has_no_rows:  # we do not see what SQLite returns
+            if not check.has_no_rows:  # we do not see what SQLite returns, and it may be a count
                 continue
             duplicates = [other for other in inserts if _looks_for(check, other) and _misses(check, other)]
             if duplicates and _looks_for(check, insert):

@@ -10,5 +10,6 @@ be possible without concurrency and faults. There are three kinds of runs:
 
 `conductor.py` steers each run. `oracle.py` judges a trial by what `serial_results.py` has collected:
 `differences.py` compares the states, apart from the noise that `masks.py` has learned, `renaming.py`
-compares their ids and tokens, and `answers.py` the HTTP answers. A request is identified by its *position* in the block, counting from 1.
+compares their ids and tokens, and `answers.py` the HTTP answers.
+A request is identified by its *position* in the block, counting from 1.
 """

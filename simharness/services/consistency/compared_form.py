@@ -9,7 +9,16 @@ from collections.abc import Collection, Iterable
 from typing import Final, Self
 
 from simharness.processes.shared.table_changes import TableRow
-from simharness.services.consistency.masks import Mask, MaskKind, Noise, PathStep, RowSample, ValuePath, unix_seconds
+from simharness.services.consistency.masks import (
+    Mask,
+    MaskKind,
+    Noise,
+    PathStep,
+    RowSample,
+    ValuePath,
+    merged_mask,
+    unix_seconds,
+)
 from simharness.services.consistency.states import RowChange, canonical_text
 
 _MAX_VALUE_CHARS: Final = 400
@@ -48,9 +57,8 @@ class Masker:
     def __init__(self, noise: Collection[Noise]) -> None:
         self._masks: dict[ValuePath, Mask] = {}
         for mask in noise:
-            if isinstance(mask, Mask) and self._masks.setdefault(mask.path, mask) != mask:
-                # The runs disagree, so the values are not always close times, or not always ids of one table.
-                self._masks[mask.path] = Mask(mask.path, MaskKind.OTHER)
+            if isinstance(mask, Mask):
+                self._masks[mask.path] = merged_mask(self._masks.get(mask.path, mask), mask)
         samples = [sample for sample in noise if isinstance(sample, RowSample)]
         noisy_rows = {(sample.path, sample.key) for sample in samples if not sample.is_stable}
         self._stable_rows = {(sample.path, sample.key) for sample in samples} - noisy_rows
@@ -87,8 +95,10 @@ class Masker:
         if value is not None and path in self._masks:
             return self._masked(self._masks[path], value)
         item_path = (*path, PathStep.ITEM)
-        if isinstance(value, dict) and (*path, PathStep.KEYS) in self._masks:
-            return sorted((self._compared(item_path, item) for item in value.values()), key=canonical_text)
+        keys_path = (*path, PathStep.KEYS)
+        if isinstance(value, dict) and keys_path in self._masks:
+            entries = [[self._compared(keys_path, key), self._compared(item_path, item)] for key, item in value.items()]
+            return sorted(entries, key=canonical_text)
         if isinstance(value, dict):
             return {name: self._compared((*path, name), item) for name, item in value.items()}
         if isinstance(value, list):

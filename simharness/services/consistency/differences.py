@@ -10,6 +10,7 @@ checks that both states use their new ids and tokens in the same places.
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Any
 
 from simharness.processes.shared.table_changes import State, TableChanges, TableRow
 from simharness.services.consistency.compared_form import ABSENT, Masker, encodable, shown, shown_columns, shown_key
@@ -57,18 +58,33 @@ def differences(
 
 
 def _equal_parts(actual: list[TableRow], expected: list[TableRow]) -> tuple[list[TableRow], list[TableRow]]:
-    """Return the rows of two tables without the columns that differ, or no rows if the rest still differs."""
+    """Return the rows of two tables without the fields that differ, and without the rows that then still differ."""
+    if len(actual) == len(expected):
+        actual, expected = _without_differing_fields(actual, expected)
+    actual_counts = Counter(map(canonical_text, actual))
+    expected_counts = Counter(map(canonical_text, expected))
 
-    def values_of(column: str, rows: list[TableRow]) -> Counter[str]:
-        return Counter(canonical_text(row.get(column)) for row in rows)
+    def is_matched(row: TableRow) -> bool:
+        text = canonical_text(row)
+        return actual_counts[text] == expected_counts[text]
 
-    columns = dict.fromkeys(column for row in actual for column in row)
-    equal_columns = [column for column in columns if values_of(column, actual) == values_of(column, expected)]
-    actual = [{column: row.get(column) for column in equal_columns} for row in actual]
-    expected = [{column: row.get(column) for column in equal_columns} for row in expected]
-    if Counter(map(canonical_text, actual)) != Counter(map(canonical_text, expected)):
-        return [], []
-    return actual, expected
+    return list(filter(is_matched, actual)), list(filter(is_matched, expected))
+
+
+def _without_differing_fields(actual: list[Any], expected: list[Any]) -> tuple[list[Any], list[Any]]:
+    """Given the values that two tables have at one path, replace the parts that differ with None."""
+    if Counter(map(canonical_text, actual)) == Counter(map(canonical_text, expected)):
+        return actual, expected
+    values = [*actual, *expected]
+    if not all(isinstance(value, dict) for value in values):
+        return [None] * len(actual), [None] * len(expected)
+    rows: list[TableRow] = [{} for _ in values]
+    for name in dict.fromkeys(name for value in values for name in value):
+        fields = [value.get(name) for value in values]
+        actual_fields, expected_fields = _without_differing_fields(fields[: len(actual)], fields[len(actual) :])
+        for row, field in zip(rows, actual_fields + expected_fields, strict=True):
+            row[name] = field
+    return rows[: len(actual)], rows[len(actual) :]
 
 
 def _affected_rows(own: TableChanges, other: TableChanges) -> list[RowChange]:

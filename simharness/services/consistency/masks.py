@@ -33,7 +33,10 @@ _UNITS_PER_SECOND: Final = (1, 10**3, 10**6)
 _NUMBERS: Final = Context(Emin=-400, Emax=400)
 """Refuses a token such as `1e99999999`, which would take `Fraction` minutes."""
 _ROUNDING_TOLERANCE: Final = Fraction(1, 10**6)
-_NUMBER: Final = re.compile(r"\d+")
+_NUMBER: Final = re.compile(r"[1-9]\d*")
+"""Leaves out the zeros in a name such as `ORD-0007`."""
+_UNLIKE_A_WORD: Final = re.compile(r"\d|[A-Za-z][A-Z]|[a-z]{16}")
+_MIN_TOKEN_NUMBER: Final = 10_000
 
 
 class PathStep(Enum):
@@ -52,7 +55,7 @@ ValuePath = tuple[str | PathStep, ...]
 
 
 class MaskKind(Enum):
-    """Says how a masked value is still compared. A path that has several masks counts as `OTHER`."""
+    """Says how a masked value is still compared."""
 
     TIME = auto()
     """Compared within a tolerance."""
@@ -60,15 +63,17 @@ class MaskKind(Enum):
     """The id of a row. A run may choose other new ids, but must use each in the same places (`renaming.py`)."""
     TOKEN = auto()
     """Random text. The same rule applies to its words."""
-    OTHER = auto()
-    """Like `TOKEN`, except that two values at this path may be equal by chance, as two JWTs from one second are."""
+    WEAK_TOKEN = auto()
+    """A token that two requests may share by chance, such as a JWT from the same second, or a large number."""
+    NOISE = auto()
+    """Not compared at all, such as a small number or a word that is drawn from a list."""
 
 
 class Mask(NamedTuple):
     """Excludes the new values at one path from exact comparison."""
 
     path: ValuePath
-    kind: MaskKind = MaskKind.OTHER
+    kind: MaskKind = MaskKind.NOISE
     ids_of: str | None = None
     """For `ID`: the table that assigns the ids, if it is known."""
 
@@ -102,7 +107,7 @@ class _Variation(NamedTuple):
     path: ValuePath
     first: Sequence[Any] = ()
     second: Sequence[Any] = ()
-    """Both are empty if only the keys of an object or the order of an array differ."""
+    """Both are empty for the order of an array."""
 
 
 def learn_masks(first: State, second: State) -> Iterator[Noise]:
@@ -123,15 +128,28 @@ def learn_masks(first: State, second: State) -> Iterator[Noise]:
 
 def _mask_of(variation: _Variation, first_ids: IdsByTable, second_ids: IdsByTable) -> Mask:
     path, first, second = variation
+    values = [*first, *second]
+    if not values:
+        return Mask(path)
     if _are_close_times(first, second):
         return Mask(path, MaskKind.TIME)
     # A varied run shifts each sequence by a different amount, so the values of a reference follow just one table.
     match _tables_with_ids(map(str, first), map(str, second), first_ids, second_ids):
         case [table]:
             return Mask(path, MaskKind.ID, table)
-    if all(isinstance(value, str) for value in (*first, *second)):
+    if all(isinstance(value, str) for value in values) and any(map(_UNLIKE_A_WORD.search, values)):
         return Mask(path, MaskKind.TOKEN)
+    if all(isinstance(value, int) and abs(value) >= _MIN_TOKEN_NUMBER for value in values):
+        return Mask(path, MaskKind.WEAK_TOKEN)  # it may also be a duration or a process id
     return Mask(path)
+
+
+def merged_mask(one: Mask, other: Mask) -> Mask:
+    """Return what is still compared if two pairs of runs have given these masks for one path."""
+    if one == other:
+        return one
+    is_token = not {one.kind, other.kind} & {MaskKind.TIME, MaskKind.NOISE}
+    return Mask(one.path, MaskKind.WEAK_TOKEN if is_token else MaskKind.NOISE)
 
 
 def learn_unshifted_ids(first: State, second: State, first_ids: IdsByTable, second_ids: IdsByTable) -> Iterator[Mask]:
@@ -203,13 +221,13 @@ def _variations_of_values(path: ValuePath, first: list[Any], second: list[Any]) 
     elif sorted(map(sorted, first)) == sorted(map(sorted, second)):  # the objects have the same keys
         yield from _variations_of_fields(path, first, second)
     else:
-        yield _Variation((*path, PathStep.KEYS))
+        yield _Variation((*path, PathStep.KEYS), _flattened(first), _flattened(second))
         first_items = [list(value.values()) for value in first]
         second_items = [list(value.values()) for value in second]
         yield from _variations_of_values(path, first_items, second_items)
 
 
-def _flattened(lists: list[list[Any]]) -> list[Any]:
+def _flattened(lists: list[Iterable[Any]]) -> list[Any]:
     return [item for items in lists for item in items]
 
 

@@ -117,7 +117,7 @@ class Oracle:
         for index, answer in answers.items():
             if index in self.response_tables and is_success(answer.status):
                 rows_by_table.setdefault(self.response_tables[index], []).append(response_row(answer))
-        responses = {table: TableChanges(added=rows) for table, rows in rows_by_table.items()}
+        responses = {table: TableChanges(added=rows, is_response=True) for table, rows in rows_by_table.items()}
         return state | without_ignored(responses, self.ignore)
 
     def judge(self, read: StateRead, *, explained_failures: int = 0) -> Verdict:

@@ -9,8 +9,8 @@ A state is then a graph, and a renaming exists if the graphs of two states are i
 
     row of accounts -- place signs_with -- link 9 -- place id -- row of api_keys
 
-Some masked values are in no link, and so are not compared at all: a token that occurs only once, a
-word or number of fewer than six characters that is not an id, and a time with random jitter.
+Some masked values are in no link, and so are not compared at all: a token that occurs only once or
+has fewer than six characters, and each value whose mask is `MaskKind.NOISE`.
 """
 
 import re
@@ -28,10 +28,13 @@ from simharness.services.consistency.masks import MaskKind, ValuePath, unix_seco
 from simharness.services.consistency.states import UNCHANGED, canonical_text, new_ids
 from simharness.simulator.process_formats.consistency import RowDifference
 
-_WORD: Final = re.compile(r"(?<![\w-])(?<!\d\.)[\w-]{6,}")
-"""A token, which may be part of a URL or a message. Shorter words and fractions of seconds are often equal by chance."""
-_NUMBERING: Final = re.compile(r"(?<=[A-Za-z])[-_]?\d{1,3}(?:[-_]\d{1,3})*$")
-"""The end of a word such as `worker-2`. It does not matter whether the same worker or thread has written two rows."""
+_WORD: Final = re.compile(r"[\w-]{6,}")
+"""A token, which may be part of a URL or a message. Shorter words are often equal by chance."""
+_NOT_RANDOM: Final = re.compile(r"\b\d{1,10}\.\d+Z?\b|(?<=[A-Za-z])(?:[-_]\d{1,3})+(?![\w-])")
+"""Seconds with a fraction, or the number in `worker-2`. It does not matter whether one worker has written two rows."""
+_MIN_INTEGER: Final = 1_000
+_MIN_INNER_CHARS: Final = 8
+"""A token of this length is also found inside another word, as in `export-TOKEN`."""
 
 
 class ComparedState(NamedTuple):
@@ -46,6 +49,7 @@ class _Row:
     columns: TableRow
     key: Sequence[str]
     """The columns of its primary key."""
+    is_response: bool
 
 
 @dataclass(eq=False)
@@ -54,6 +58,12 @@ class _Place:
     masked: Masked
     label: tuple[str, ...]
     """Equal for the places of two states that a renaming may map to each other."""
+
+    @property
+    def path(self) -> ValuePath:
+        """The path of its mask. Each request has its own table for responses, but these count as one."""
+        path = self.masked.mask.path
+        return path[1:] if self.row.is_response else path
 
     @property
     def is_key(self) -> bool:
@@ -103,45 +113,27 @@ def wrong_links(actual: ComparedState, expected: ComparedState) -> Iterator[RowD
 
 def _graph_of(state: ComparedState, old_words: set[str]) -> nx.Graph:
     graph = nx.Graph()
-    ids = new_ids(state.changes)
-    places_by_name = defaultdict[_Name, list[_Place]](list)
     for table, rows in state.tables.items():
+        changes = state.changes.get(table, UNCHANGED)
         for columns in rows:
-            row = _Row(columns, state.changes.get(table, UNCHANGED).key)
+            row = _Row(columns, changes.key, changes.is_response)
             for place in _places(row, columns, label=(table, canonical_text(columns))):
                 graph.add_node(row, label="row")
                 graph.add_node(place, label=place.label)
                 graph.add_edge(row, place)
-                for name in _names(place.masked, ids, old_words):
-                    places_by_name[name].append(place)
 
-    for name, places in places_by_name.items():
-        for link in _links(name, places):
+    places = _places_among(graph)
+    for name, sharing in (_places_by_id(places, state.changes) | _places_by_token(places, old_words)).items():
+        for link in _links(name, sharing):
             graph.add_node(link, label=link.label)
             graph.add_edges_from((link, place) for place in link.places)
     return graph
 
 
-def _links(name: _Name, places: list[_Place]) -> list[_Link]:
-    """Return the links between the places that have a name."""
-    if name.is_old:
-        return [_Link(name.text, tuple(places))]
-    if any(place.masked.mask.kind is not MaskKind.OTHER for place in places):
-        return [_Link(None, tuple(places))] if len(places) > 1 else []
-    # Two requests may write this value by chance. So it only counts at which paths it occurs, and not in which rows.
-    paths = frozenset(_without_table(place.masked.mask.path) for place in places)
-    return [_Link(paths, (place,)) for place in places] if len(paths) > 1 else []
-
-
-def _without_table(path: ValuePath) -> ValuePath:
-    """Make the paths in two responses comparable. Each request has its own table for its response."""
-    return path[1:]
-
-
 def _places(row: _Row, value: object, label: tuple[str, ...]) -> Iterator[_Place]:
     """Yield the places in a value. The order of an array may be masked, so an item is labelled by its content."""
     if isinstance(value, Masked):
-        if value.mask.kind is not MaskKind.TIME:
+        if value.mask.kind not in (MaskKind.TIME, MaskKind.NOISE):
             yield _Place(row, value, label)
     elif isinstance(value, dict):
         for name, item in value.items():
@@ -151,27 +143,53 @@ def _places(row: _Row, value: object, label: tuple[str, ...]) -> Iterator[_Place
             yield from _places(row, item, (*label, canonical_text(item)))
 
 
-def _names(masked: Masked, ids: Mapping[str, set[str]], old_words: set[str]) -> list[_Name]:
-    mask = masked.mask
-    tokens = [_Name(word, is_old=word in old_words) for word in dict.fromkeys(_words(masked.value))]
-    if mask.kind is not MaskKind.ID:
-        return tokens
-    text = str(masked.value)
-    if mask.ids_of is None:
-        return [_Name(text, scope=_without_table(mask.path))]
-    id_name = _Name(text, scope=mask.ids_of, is_old=text not in ids.get(mask.ids_of, ()))
-    # A UUID is a token too, so that it is found in a URL. An integer is not, since two tables may have the same ids.
-    return [id_name] if isinstance(masked.value, int) else [id_name, *tokens]
+def _places_by_id(places: Sequence[_Place], state: State) -> dict[_Name, list[_Place]]:
+    ids = new_ids(state)
+    found = defaultdict[_Name, list[_Place]](list)
+    for place in places:
+        mask = place.masked.mask
+        text = str(place.masked.value)
+        if mask.ids_of is not None:
+            found[_Name(text, scope=mask.ids_of, is_old=text not in ids.get(mask.ids_of, ()))].append(place)
+        elif mask.kind is MaskKind.ID:
+            found[_Name(text, scope=place.path)].append(place)
+    return found
+
+
+def _places_by_token(places: Sequence[_Place], old_words: set[str]) -> dict[_Name, list[_Place]]:
+    texts = {}
+    for place in places:
+        # A UUID is both an id and a token. An integer id is no token, since two tables may have the same ids.
+        if place.masked.mask.kind is not MaskKind.ID or not str(place.masked.value).isdigit():
+            texts[place] = f" {' '.join(_words(place.masked.value))} "
+    found = {}
+    for word in dict.fromkeys(word for text in texts.values() for word in text.split()):
+        pattern = word if len(word) >= _MIN_INNER_CHARS else f" {word} "
+        found[_Name(word, is_old=word in old_words)] = [place for place, text in texts.items() if pattern in text]
+    return found
 
 
 def _words(value: object) -> Iterator[str]:
-    """Yield the words and integers in a value that could be tokens."""
+    """Yield the words and integers in a value that could be tokens. A UUID may be stored without dashes, so none stay."""
     if isinstance(value, dict | list):
         for item in value.values() if isinstance(value, dict) else value:
             yield from _words(item)
-    elif isinstance(value, str | int) and unix_seconds(value) is None:
-        for word in _WORD.findall(str(value)):
-            yield _NUMBERING.sub("", word)
+    elif isinstance(value, int) and abs(value) >= _MIN_INTEGER:
+        yield str(abs(value))
+    elif isinstance(value, str) and (value.isdigit() or unix_seconds(value) is None):
+        for word in _WORD.findall(_NOT_RANDOM.sub(" ", value)):
+            yield word.replace("-", "")
+
+
+def _links(name: _Name, places: list[_Place]) -> list[_Link]:
+    """Return the links between the places that have a name."""
+    if name.is_old:
+        return [_Link(name.text, tuple(places))]
+    if any(place.masked.mask.kind is not MaskKind.WEAK_TOKEN for place in places):
+        return [_Link(None, tuple(places))] if len(places) > 1 else []
+    # Two requests may write this value by chance. So it only counts at which paths it occurs, and not in which rows.
+    paths = frozenset(place.path for place in places)
+    return [_Link(paths, (place,)) for place in places] if len(paths) > 1 else []
 
 
 def _unmatched_places(actual: nx.Graph, expected: nx.Graph) -> tuple[list[_Place], list[_Place]]:

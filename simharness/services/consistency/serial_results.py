@@ -192,7 +192,7 @@ def _relax_tokens_of_the_clock(oracle: Oracle, runs: SerialRuns, position: int, 
     for states in _varied_states(oracle, runs, Order.of(position, position), (index, index), Variation.LATER):
         for mask in learn_masks(*states):
             if mask in tokens:
-                oracle.masks[Mask(mask.path, MaskKind.OTHER)] = None
+                oracle.masks[Mask(mask.path, MaskKind.WEAK_TOKEN)] = None
 
 
 def _mask_unshifted_ids(oracle: Oracle, runs: SerialRuns, order: Order, index: int) -> None:

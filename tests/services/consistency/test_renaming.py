@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from simharness.processes.shared.table_changes import State, TableChanges
 from simharness.services.consistency.differences import differences
-from simharness.services.consistency.masks import Mask, MaskKind, learn_masks
+from simharness.services.consistency.masks import Mask, MaskKind, learn_masks, learn_unshifted_ids
 from simharness.services.consistency.states import without_ignored
 from tests.benchmarks.generated_apps import Outcome, Schema, judge_pairs
 from tests.services.consistency.test_states import subjects
@@ -20,6 +20,10 @@ _IDS = range(1, 5)
 _NODE_MASKS = [Mask(("nodes", column), MaskKind.ID, "nodes") for column in ("id", "left", "right")]
 _TARGETS = st.sampled_from([_OLD_ID, *_IDS])
 _GRAPHS = st.lists(st.tuples(_TARGETS, _TARGETS), min_size=len(_IDS), max_size=len(_IDS))
+
+
+def _token(name: object) -> uuid.UUID:
+    return uuid.uuid5(uuid.NAMESPACE_URL, str(name))
 
 
 def inserted(**rows_by_table: list[dict]) -> State:
@@ -54,10 +58,7 @@ def test_a_renamed_state_is_equal(graph, names) -> None:
 
 def test_many_equal_rows_need_no_exponential_search() -> None:
     def state(first_id: int, order_of_line) -> State:
-        orders = [
-            {"id": first_id + n, "note": f"created {uuid.uuid5(uuid.NAMESPACE_URL, f'{first_id} {n}')}"}
-            for n in range(30)
-        ]
+        orders = [{"id": first_id + n, "note": f"created {_token((first_id, n))}"} for n in range(30)]
         return inserted(orders=orders, lines=[{"order": first_id + order_of_line(n)} for n in range(60)])
 
     serial = state(1, lambda n: n // 2)
@@ -132,7 +133,7 @@ def test_a_value_that_two_requests_may_share_must_still_be_stored(one, other) ->
     def state(stored: list, returned: list) -> State:
         return inserted(codes=[{"code": code} for code in stored], responses=[{"body": code} for code in returned])
 
-    masks = [Mask(("codes", "code")), Mask(("responses", "body"))]
+    masks = [Mask(path, MaskKind.WEAK_TOKEN) for path in (("codes", "code"), ("responses", "body"))]
     serial = state([one, one], [one, one])
     assert not differences(state([one, other], [one, other]), serial, masks)
     assert subjects(state([one, one], [one, other]), serial, masks) == ["responses.body"]
@@ -165,7 +166,7 @@ def test_a_replaced_token_is_not_a_new_one() -> None:
         (ONE, TWO, MaskKind.TOKEN, False),
         ("482913", "071455", MaskKind.TOKEN, False),
         ("482-913", "071-455", MaskKind.TOKEN, False),
-        (ONE, TWO, MaskKind.OTHER, True),
+        (ONE, TWO, MaskKind.WEAK_TOKEN, True),
         ("celery@worker-1", "celery@worker-2", MaskKind.TOKEN, True),
         ("ThreadPoolExecutor-0_0", "ThreadPoolExecutor-1_12", MaskKind.TOKEN, True),
         ("began at 12:00:03.123456", "began at 12:00:04.654321", MaskKind.TOKEN, True),
@@ -178,10 +179,51 @@ def test_two_rows_may_share_a_value_only_if_it_is_no_random_token(one, other, ki
     assert [not differences(*states, masks) for states in permutations([shared, separate])] == [is_allowed] * 2
 
 
-def test_another_difference_does_not_hide_a_wrong_link() -> None:
-    def state(views: int, copied: str, log_rows: int) -> State:
-        return inserted(links=[{"token": ONE, "views": views}], mail=[{"token": copied}], log=[{"n": 1}] * log_rows)
+@pytest.mark.parametrize(
+    ("stored", "returned"),
+    [
+        (lambda n: str(4_000_000_000 + n * 1_234_567), str),
+        (lambda n: 1_500_000_000 + n * 1_234_567, int),
+        (lambda n: _token(n).hex, lambda token: f"v1.{token}"),
+        (lambda n: _token(n).hex, lambda token: f"export-{token}.csv"),
+        (lambda n: _token(n).hex, lambda token: str(uuid.UUID(token))),
+        (lambda n: _token(n).hex, lambda token: {token: "active"}),
+        (lambda n: _token(n).hex, lambda token: f"{_token(token).hex[:8]}.{token}"),
+    ],
+)
+@given(st.integers(2, 1_000))
+def test_a_returned_token_must_be_stored_in_any_form(stored, returned, number: int) -> None:
+    def state(in_table: int, in_mail: int) -> State:
+        return inserted(links=[{"token": stored(in_table)}], mail=[{"token": returned(stored(in_mail))}])
 
-    masks = [Mask((table, "token"), MaskKind.TOKEN) for table in ("links", "mail")]
-    assert subjects(state(1, ONE, 2), state(2, ONE, 1), masks) == ["links.views", "extra rows in log"]
+    masks = list(learn_masks(state(0, 0), state(1, 1)))
+    assert not differences(state(number, number), state(0, 0), masks)
+    assert differences(state(number, number + 1), state(0, 0), masks)
+
+
+def test_a_word_from_a_list_is_no_token() -> None:
+    def state(*groups: str) -> State:
+        return inserted(visits=[{"group": group} for group in groups])
+
+    serial = state("control", "treatment")
+    assert not differences(
+        state("control", "control"), serial, list(learn_masks(serial, state("treatment", "treatment")))
+    )
+
+
+def test_an_id_of_sqlite_is_found_in_a_padded_name() -> None:
+    first, second = [inserted(response=[{"order": f"ORD-000{number}", "quantity": 1}]) for number in (1, 2)]
+    masks = learn_unshifted_ids(first, second, {"orders": {"1"}}, {"orders": {"2"}})
+    assert [mask.path for mask in masks] == [("response", "order")]
+
+
+def test_another_difference_does_not_hide_a_wrong_link() -> None:
+    """The other difference may be accepted."""
+
+    def state(views: int, copied: str, reminders: int) -> State:
+        mail = [{"kind": "link", "token": copied}, *[{"kind": "reminder", "token": None}] * reminders]
+        return inserted(links=[{"data": {"token": ONE, "views": views}}], mail=mail)
+
+    masks = [Mask(path, MaskKind.TOKEN) for path in (("links", "data", "token"), ("mail", "token"))]
+    assert subjects(state(1, ONE, 2), state(2, ONE, 1), masks) == ["links.data.views", "extra rows in mail"]
     assert "mail.token" in subjects(state(1, TWO, 2), state(2, ONE, 1), masks)
