@@ -69,7 +69,8 @@ def _values(row: RowDifference) -> Iterator[_Value]:
         for column, actual in row.actual.items():
             yield _Value(f"{row.table}.{column}{_in_parentheses(row.key)}", actual, row.expected[column])
     else:
-        columns = row.key | (row.actual or row.expected or {})
+        key = row.key if max(row.counts) == 1 else {}  # several equal rows have different keys
+        columns = key | (row.actual or row.expected or {})
         actual_count, expected_count = row.counts
         name = f"row of {row.table}{_in_parentheses(columns)}"
         yield _Value(name, counted(actual_count, "row"), counted(expected_count, "row"))

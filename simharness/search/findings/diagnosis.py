@@ -63,14 +63,15 @@ def _differing_tables(log: TrialLog) -> tuple[str, ...]:
 
 
 def _plain_title(log: TrialLog, tables: tuple[str, ...]) -> str:
-    if tables:
-        subject = f"Unexpected state of {tables[0]}"
-    elif log.found and log.found.answers:
+    if log.found and log.found.answers:
         subject = log.found.answers.subject.capitalize()
+    elif tables:
+        subject = f"Unexpected state of {tables[0]}"
     elif log.errors:
         error_class, _, _ = log.errors[0].text.partition(":")
         _, _, class_name = error_class.rpartition(".")
-        subject = f"Unhandled {class_name}"
+        is_exception = class_name.isidentifier()  # and not an assertion such as `always("...") is false`
+        subject = f"Unhandled {class_name}" if is_exception else error_class
     else:
         subject = f"Failure of {' and '.join(dict.fromkeys(log.request_names)) or 'a request'}"
     return f"{subject} {'in a race' if log.trial.is_race else 'after a fault'}"

@@ -137,7 +137,8 @@ def _add_dependent_race(findings: CheckFindings, runs: SerialRuns, order: Order)
     succeeds_as_second = is_success(runs.serial(order).last_answer.status)
     succeeds_as_first = is_success(runs.serial(order.reversed()).first_answer.status)
     if succeeds_in_test and not (succeeds_as_second or succeeds_as_first):
-        findings.gaps.append(f"{runs.trial(order).title}, which needs a request between them that needs the first")
+        reason = "the second depends on the first, through a request between them"
+        findings.gaps.append(f"a race of {runs.trial(order).title} in which both succeed: {reason}")
 
 
 def _needs_requests_between(runs: SerialRuns, order: Order) -> bool:

@@ -3,15 +3,19 @@
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from simharness.processes.host.statement_sites import StatementSites
 from simharness.processes.protocols.sql import Transaction
 from simharness.processes.tracer.shared.sqlite_use import SqliteUse
+from simharness.search.coverage.history import History, SearchLog
+from simharness.search.coverage.trial_list import ListedTrial
 from simharness.services.consistency.fault_points import compared_writes
 from simharness.services.consistency.listed_faults import durable_writes, has_given_up, messages_after_unanswered_writes
 from simharness.services.consistency.listed_holds import _may_see_write
 from simharness.services.consistency.observation import Observation, Visit
-from simharness.simulator.process_formats.consistency import TrialFault
+from simharness.services.consistency.trial_queue import TrialQueue
+from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
 from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
 
 
@@ -128,3 +132,15 @@ def test_a_read_is_held_unless_it_only_names_other_tables(query, is_held) -> Non
     read = sites.interaction_of(Mock(text=query, is_in_transaction=False), 0)
     run = Mock(visits=[Visit(write, nth=1, after_ms=0)], first=Mock(state={}), is_background=lambda _: False)
     assert _may_see_write(read, run, Mock()) == is_held
+
+
+def test_a_dependent_pair_runs_before_the_later_holds_of_other_pairs() -> None:
+    pair = ConsistencyTrial(requests=(1, 3))
+    holds = [
+        replace(pair, fault=TrialFault(kind="hold", site=SERVER_WRITE.interaction.site, nth=nth)) for nth in (1, 2)
+    ]
+    dependent = replace(pair, has_prelude=True)
+    queue = TrialQueue(History(), SearchLog())
+    for number, trial in enumerate([pair, *holds, dependent]):
+        queue.add(ListedTrial(trial, ""), Mock(consistency=trial), number=number, parent=None)
+    assert [queue.take().planned.consistency for _ in range(4)] == [pair, dependent, *holds]
