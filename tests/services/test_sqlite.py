@@ -51,7 +51,8 @@ def test_statements_interleave_and_a_fault_comes_before_one(start: str) -> None:
     assert [visit.connection for visit in visits[:15]] == [1] * 15
     assert len({visit.text for visit in visits[:5]}) > 1, "the threads overlap on their shared connection"
     own = [visit for visit in visits if visit.connection == 2]
-    assert len(visits) == 15 + 2 * len(own)
+    connects = [visit for visit in visits if visit.site.opens_connection]
+    assert (len(connects), len(visits)) == (2, 15 + 2 * (1 + len(own)))
     assert [(visit.site.summary, visit.effect.can_write, visit.text) for visit in own] == [
         ("SELECT names", False, f"SELECT * FROM names WHERE name = '{first}'"),
         ("BEGIN", True, "BEGIN IMMEDIATE"),
