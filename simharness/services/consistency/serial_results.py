@@ -91,6 +91,9 @@ def _add_serial_orders(oracle: Oracle, runs: SerialRuns, order: Order) -> None:
         _learn_masks(oracle, runs, serial_order, indexes, Variation.OTHER_SEED if is_repeatable else Variation.LATER)
     readers = [index for index in oracle.response_tables if _only_reads(runs, order.requests[index])]
     oracle.answers = _serial_answers(runs, order)._replace(readers=readers)
+    if len(oracle.response_tables) == len(order.requests):
+        # The bodies are compared with masks. Comparing their text too would take another token for another answer.
+        oracle.answers = oracle.answers._replace(is_follower_refused=False)
 
 
 def why_body_is_not_compared(runs: SerialRuns, order: Order, index: int) -> str:

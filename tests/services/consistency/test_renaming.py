@@ -11,7 +11,7 @@ from simharness.processes.shared.table_changes import State, TableChanges
 from simharness.services.consistency.differences import differences
 from simharness.services.consistency.masks import Mask, MaskKind, learn_masks, learn_unshifted_ids
 from simharness.services.consistency.states import without_ignored
-from tests.benchmarks.generated_apps import Outcome, Schema, judge_pairs
+from tests.benchmarks.generated_apps import Handler, Outcome, Schema, judge_pairs, outcome_of
 from tests.services.consistency.test_states import subjects
 
 ONE, TWO, THREE, FOUR = (str(uuid.uuid5(uuid.NAMESPACE_URL, name)) for name in "1234")
@@ -72,6 +72,11 @@ def test_the_verdict_on_generated_applications_is_true(schema: Schema, count: in
     judged = judge_pairs(count, seed=0, schema=schema)
     assert [result for result in judged if result[0] in (Outcome.FALSE_ALARM, Outcome.STATE_MISSED)] == []
     assert {Outcome.CORRECT, Outcome.STATE_FOUND} <= {outcome for outcome, _ in judged}
+
+
+def test_a_token_in_a_body_does_not_tell_the_winner_from_the_loser() -> None:
+    pair = [Handler(("set_head", "write_n"), "token", "ann"), Handler(("refuse_if_n", "add_n"), "n", "bob")]
+    assert outcome_of(pair, Schema.FOREIGN_KEYS) is not Outcome.FALSE_ALARM
 
 
 def test_a_wrong_reference_is_shown_with_the_row_that_it_refers_to() -> None:
