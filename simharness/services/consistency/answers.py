@@ -68,11 +68,13 @@ def whole_body_mask(table: str) -> Mask:
 
 def has_json_body(answer: HttpAnswer) -> bool:
     """Tell whether a body is JSON, and short enough to be compared value by value."""
+    if len(answer.body) > _MAX_BODY_BYTES:
+        return False
     try:
         json.loads(answer.body)
     except (ValueError, RecursionError):
         return False
-    return len(answer.body) <= _MAX_BODY_BYTES
+    return True
 
 
 def response_row(answer: HttpAnswer) -> TableRow:

@@ -83,15 +83,17 @@ def gaps_of_request(runs: SerialRuns, position: int) -> Iterator[str]:
     (answer,) = run.first.answers
     if _is_refused(runs, position):
         yield f"a successful {name}, which answered {answer_text(answer)}"
-    can_be_held = any(
-        not point.visit.interaction.site.opens_connection for point in hold_points(runs, Order.of(position))
-    )
-    if options.races and run.first.state and not can_be_held:
+    if options.races and run.first.state and not _has_statement_to_hold(runs, position):
         yield f"races inside {name}, which sends no statement that can be held"
     for visit in compared_writes(run, options):
         site = visit.interaction.site
         if site.type == "request" and not (options.observes or site.other in options.sql_servers):
             yield f"the state of `{site.other}` (observe=)"
+
+
+def _has_statement_to_hold(runs: SerialRuns, position: int) -> bool:
+    points = hold_points(runs, Order.of(position))
+    return any(not point.visit.interaction.site.opens_connection for point in points)
 
 
 def busy_services(runs: SerialRuns, position: int) -> list[str]:

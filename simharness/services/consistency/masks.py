@@ -101,7 +101,7 @@ Noise = Mask | RowSample
 """One fact that fault-free runs have shown."""
 
 
-class _Variation(NamedTuple):
+class _VaryingValues(NamedTuple):
     """The values that two runs have at one path, and that differ. Their order is arbitrary."""
 
     path: ValuePath
@@ -121,13 +121,13 @@ def learn_masks(first: State, second: State) -> Iterator[Noise]:
         }
         # Generated ids are masked even if they do not vary, because those of SQLite never do.
         yield from (mask for mask in declared.values() if mask.ids_of in with_generated_ids)
-        for variation in _variations(table, changes, second.get(table, UNCHANGED)):
-            yield declared.get(variation.path) or _mask_of(variation, first_ids, second_ids)
+        for varying in _varying_values(table, changes, second.get(table, UNCHANGED)):
+            yield declared.get(varying.path) or _mask_of(varying, first_ids, second_ids)
         yield from _row_samples(table, changes, second.get(table, UNCHANGED))
 
 
-def _mask_of(variation: _Variation, first_ids: IdsByTable, second_ids: IdsByTable) -> Mask:
-    path, first, second = variation
+def _mask_of(varying: _VaryingValues, first_ids: IdsByTable, second_ids: IdsByTable) -> Mask:
+    path, first, second = varying
     values = [*first, *second]
     if not values:
         return Mask(path)
@@ -159,7 +159,7 @@ def learn_unshifted_ids(first: State, second: State, first_ids: IdsByTable, seco
     same values as an id, so the masks do not say which table the numbers belong to.
     """
     for table, changes in first.items():
-        for path, *values in _variations(table, changes, second.get(table, UNCHANGED)):
+        for path, *values in _varying_values(table, changes, second.get(table, UNCHANGED)):
             first_numbers, second_numbers = [_NUMBER.findall(canonical_text(each)) for each in values]
             if _tables_with_ids(first_numbers, second_numbers, first_ids, second_ids):
                 yield Mask(path, MaskKind.ID)
@@ -192,21 +192,23 @@ def _row_samples(table: str, first: TableChanges, second: TableChanges) -> Itera
                 yield RowSample((table, column), change.key, is_stable)
 
 
-def _variations(table: str, first: TableChanges, second: TableChanges) -> Iterator[_Variation]:
+def _varying_values(table: str, first: TableChanges, second: TableChanges) -> Iterator[_VaryingValues]:
     first_rows = [change.written for change in row_changes(first)]
     second_rows = [change.written for change in row_changes(second)]
     if len(first_rows) == len(second_rows):
-        yield from _variations_of_fields((table,), first_rows, second_rows)
+        yield from _varying_values_of_fields((table,), first_rows, second_rows)
 
 
-def _variations_of_fields(path: ValuePath, first: list[TableRow], second: list[TableRow]) -> Iterator[_Variation]:
+def _varying_values_of_fields(
+    path: ValuePath, first: list[TableRow], second: list[TableRow]
+) -> Iterator[_VaryingValues]:
     for name in dict.fromkeys(name for fields in first for name in fields):
         first_values = [fields[name] for fields in first if fields.get(name) is not None]
         second_values = [fields[name] for fields in second if fields.get(name) is not None]
-        yield from _variations_of_values((*path, name), first_values, second_values)
+        yield from _varying_values_of_values((*path, name), first_values, second_values)
 
 
-def _variations_of_values(path: ValuePath, first: list[Any], second: list[Any]) -> Iterator[_Variation]:
+def _varying_values_of_values(path: ValuePath, first: list[Any], second: list[Any]) -> Iterator[_VaryingValues]:
     if len(first) != len(second):
         return  # this is not noise in a value, and no mask would explain it
     if Counter(map(canonical_text, first)) == Counter(map(canonical_text, second)):
@@ -214,17 +216,17 @@ def _variations_of_values(path: ValuePath, first: list[Any], second: list[Any]) 
 
     values = [*first, *second]
     if all(isinstance(value, list) for value in values):
-        yield _Variation((*path, PathStep.ORDER))  # items with noise may be sorted by it, such as by a random id
-        yield from _variations_of_values((*path, PathStep.ITEM), _flattened(first), _flattened(second))
+        yield _VaryingValues((*path, PathStep.ORDER))  # items with noise may be sorted by it, such as by a random id
+        yield from _varying_values_of_values((*path, PathStep.ITEM), _flattened(first), _flattened(second))
     elif not all(isinstance(value, dict) for value in values):
-        yield _Variation(path, first, second)
+        yield _VaryingValues(path, first, second)
     elif sorted(map(sorted, first)) == sorted(map(sorted, second)):  # the objects have the same keys
-        yield from _variations_of_fields(path, first, second)
+        yield from _varying_values_of_fields(path, first, second)
     else:
-        yield _Variation((*path, PathStep.KEYS), _flattened(first), _flattened(second))
+        yield _VaryingValues((*path, PathStep.KEYS), _flattened(first), _flattened(second))
         first_items = [list(value.values()) for value in first]
         second_items = [list(value.values()) for value in second]
-        yield from _variations_of_values(path, first_items, second_items)
+        yield from _varying_values_of_values(path, first_items, second_items)
 
 
 def _flattened(lists: list[Iterable[Any]]) -> list[Any]:

@@ -89,11 +89,7 @@ def _add_serial_orders(oracle: Oracle, runs: SerialRuns, order: Order) -> None:
 
         is_repeatable = runs.serial(serial_order, Variation.OTHER_SEED).last.statuses == run.last.statuses
         _learn_masks(oracle, runs, serial_order, indexes, Variation.OTHER_SEED if is_repeatable else Variation.LATER)
-    readers = [index for index in oracle.response_tables if _only_reads(runs, order.requests[index])]
-    oracle.answers = _serial_answers(runs, order)._replace(readers=readers)
-    if len(oracle.response_tables) == len(order.requests):
-        # The bodies are compared with masks. Comparing their text too would take another token for another answer.
-        oracle.answers = oracle.answers._replace(is_follower_refused=False)
+    oracle.answers = _serial_answers(runs, order, compared_bodies=list(oracle.response_tables))
 
 
 def why_body_is_not_compared(runs: SerialRuns, order: Order, index: int) -> str:
@@ -110,17 +106,22 @@ def why_body_is_not_compared(runs: SerialRuns, order: Order, index: int) -> str:
     return ""
 
 
-def _serial_answers(runs: SerialRuns, order: Order) -> SerialAnswers:
+def _serial_answers(runs: SerialRuns, order: Order, compared_bodies: list[int]) -> SerialAnswers:
+    """`compared_bodies` has the index of each request whose body is compared as a table."""
     first, second = [runs.requests[position] for position in order.requests]
     has_same_target = http.target_of(first.data) == http.target_of(second.data)
     forward = runs.serial(order)
     backward = runs.serial(order.reversed())
+    is_follower_refused = all(run.first.state and run.last.state == run.first.state for run in (forward, backward))
+    # A table has masks, but plain text does not: comparing both would take another token for another answer.
+    has_uncompared_body = len(compared_bodies) < len(order.requests)
     return SerialAnswers(
         first_leads=forward.last.answers,
         second_leads=backward.last.answers[::-1],  # `SerialAnswers` lists all answers in the order of the race
         settled=[_settled_run(runs, order).last.answers, _settled_run(runs, order.reversed()).last.answers[::-1]],
         is_repeated_delete=first.method == second.method == "DELETE" and has_same_target,
-        is_follower_refused=all(run.first.state and run.last.state == run.first.state for run in (forward, backward)),
+        readers=[index for index in compared_bodies if _only_reads(runs, order.requests[index])],
+        is_follower_refused=is_follower_refused and has_uncompared_body,
     )
 
 
