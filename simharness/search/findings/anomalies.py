@@ -41,7 +41,9 @@ def _deadlock(log: TrialLog) -> Pattern | None:
         is_retried = any(call.sender == victim.sender and call.has_effect for call in log.calls_after(victim))
         if not has_failed or is_retried:
             continue
-        waiting = [call for call in log.calls if call is victim or _waits_beside(call, victim)]
+        own_tables = {call.table for call in log.calls if call.transaction == victim.transaction}
+        rivals = [call for call in log.calls if call.table in own_tables and _waits_beside(call, victim)]
+        waiting = [call for call in log.calls if call is victim or call in rivals]
         tables = tuple(sorted({call.table for call in waiting if call.table}))
         transactions = {call.transaction for call in waiting}
         writes = [call for call in log.calls if call.transaction in transactions and call.is_write]
@@ -81,16 +83,19 @@ def _lost_update(log: TrialLog) -> Pattern | None:
 
 
 def _last_overwrite(log: TrialLog, column: str, changes: Sequence[Call]) -> list[Call]:
-    """Given all changes of one value, return the last writer's read, the change that it misses, and its write."""
+    """Given all changes that may be to one value, return the last writer's read, the change that it misses, and its write."""
     others = [call for call in changes if call.sender != changes[-1].sender]
     if not others:
         return []
     lost = others[-1]
     write = changes[changes.index(lost) + 1]
+    if not _can_match(lost, write.row):
+        return []
     if write.sql is None or column not in write.sql.overwritten_columns:  # `n = n + 1` builds on the other change
         return []
-    if not write.reply and write.sql.assigned_columns & write.row.keys():
-        return []  # an optimistic update, and SQLite does not tell us whether it has found its row
+    is_optimistic = write.sql.assigned_columns & write.row.keys()  # as in `SET version = 2 WHERE version = 1`
+    if is_optimistic and not write.reply:  # SQLite does not tell us whether it has found its row
+        return []
     reads = [
         read
         for read in _reads_before(log, write)
@@ -109,7 +114,7 @@ def _check_then_insert(log: TrialLog) -> Pattern | None:
     inserts = [call for call in log.calls if call.has_effect and call.table in tables and _is_plain_insert(call)]
     for insert in inserts:
         for check in _reads_before(log, insert):
-            if not check.has_no_rows:  # we do not see what SQLite returns, and it may be a count
+            if not check.has_no_rows:  # the only proof that it has found nothing; a count or SQLite gives none
                 continue
             duplicates = [other for other in inserts if _looks_for(check, other) and _misses(check, other)]
             if duplicates and _looks_for(check, insert):
@@ -156,7 +161,9 @@ def _partial_write(log: TrialLog) -> Pattern | None:
     if faulted is None or not log.request_names:
         return None
     until_fault = log.calls[: log.calls.index(faulted) + 1]
-    committed = [call for call in until_fault if call.sender == faulted.sender and call.is_sql and call.has_effect]
+    writes = [call for call in until_fault if call.sender == faulted.sender and call.is_sql and call.has_effect]
+    later_transactions = {call.transaction for call in log.calls_after(faulted)}
+    committed = [call for call in writes if call.transaction not in later_transactions]
     unwritten = list(_unwritten_tables(log))
     if not committed or not unwritten:
         return None

@@ -32,9 +32,12 @@ class ParsedSql(NamedTuple):
     assigned_columns: frozenset[str]
     """The columns that an UPDATE or an upsert changes in an existing row."""
     overwritten_columns: frozenset[str]
-    """Those of `assigned_columns` whose new value does not depend on the database."""
+    """Those of `assigned_columns` whose new value reads no column and no subquery."""
     row: Mapping[str, str]
-    """The constants that identify its rows: the equalities of the WHERE clause, or the values of one new row."""
+    """The constants that identify its rows: the equalities of the WHERE clause, or the values of one new row.
+
+    Only numbers and strings count. A column that is missing here may have any value.
+    """
 
 
 @lru_cache(maxsize=1024)
@@ -53,9 +56,9 @@ def parse_sql(text: str, dialect: SqlDialect) -> ParsedSql | None:
         return None
 
     written_tables = tuple(dict.fromkeys(_written_tables(tree)))
-    subqueries = [subquery.alias.lower() for subquery in tree.find_all(exp.CTE)]
+    cte_names = [cte.alias.lower() for cte in tree.find_all(exp.CTE)]
     named_tables = [table.name.lower() for table in tree.find_all(exp.Table)]
-    tables = [*written_tables, *(name for name in named_tables if name and name not in subqueries)]
+    tables = [*written_tables, *(name for name in named_tables if name and name not in cte_names)]
     functions = [function.name.lower() for function in tree.find_all(exp.Anonymous)]
     assignments = dict(_assignments(tree))
     return ParsedSql(
@@ -65,7 +68,7 @@ def parse_sql(text: str, dialect: SqlDialect) -> ParsedSql | None:
         verb=tree.key,
         selected_columns=frozenset(_selected_columns(tree)),
         assigned_columns=frozenset(assignments),
-        overwritten_columns=frozenset(column for column, value in assignments.items() if _is_from_client(value)),
+        overwritten_columns=frozenset(column for column, value in assignments.items() if _reads_no_row(value)),
         row=dict(_inserted_values(tree) if isinstance(tree, exp.Insert) else _equalities(tree)),
     )
 
@@ -79,7 +82,8 @@ def _written_tables(tree: Any) -> Iterator[str]:
 def _selected_columns(tree: Any) -> Iterator[str]:
     if isinstance(tree, exp.Select):
         for item in tree.expressions:
-            yield from (column.name.lower() for column in item.find_all(exp.Column, exp.Star))
+            columns = item.find_all(exp.Column, exp.Star)
+            yield from (column.name.lower() for column in columns if not isinstance(column.parent, exp.Count))
 
 
 def _assignments(tree: Any) -> Iterator[tuple[str, Any]]:
@@ -87,12 +91,13 @@ def _assignments(tree: Any) -> Iterator[tuple[str, Any]]:
     clause = tree if isinstance(tree, exp.Update) else tree.args.get("conflict")
     for item in clause.expressions if clause else ():
         if isinstance(item, exp.EQ):
-            # `SET (a, b) = ...` has several columns. `SET tags[1] = ...` keeps the rest of the old value.
+            # `SET (a, b) = ...` has several columns. `SET tags[1] = ...` keeps the rest of the old value,
+            # so its left side counts as a read.
             value = item if isinstance(item.left, exp.Bracket) else item.right
             yield from ((column.name.lower(), value) for column in item.left.find_all(exp.Column))
 
 
-def _is_from_client(value: Any) -> bool:
+def _reads_no_row(value: Any) -> bool:
     """Tell whether an expression reads no row. In an upsert, `excluded` is the row that the client has sent."""
     reads_column = any(column.table.lower() != "excluded" for column in value.find_all(exp.Column))
     return not reads_column and not value.find(exp.Select)
@@ -100,6 +105,7 @@ def _is_from_client(value: Any) -> bool:
 
 def _equalities(tree: Any) -> Iterator[tuple[str, str]]:
     where = tree.args.get("where")
+    own_table = tree.this.alias_or_name if isinstance(tree, exp.Update | exp.Delete) and tree.this else None
     conditions = [where.this] if where else []
     while conditions:
         condition = conditions.pop().unnest()
@@ -107,14 +113,22 @@ def _equalities(tree: Any) -> Iterator[tuple[str, str]]:
             conditions += [condition.right, condition.left]
         elif isinstance(condition, exp.EQ):
             column = condition.left
-            value = condition.right
-            if isinstance(column, exp.Column) and isinstance(value, exp.Literal):
-                yield column.name.lower(), value.name
+            value = _constant(condition.right)
+            if not isinstance(column, exp.Column) or value is None:
+                continue
+            if own_table is None or column.table in ("", own_table):  # `UPDATE a ... FROM b WHERE b.id = 1`
+                yield column.name.lower(), value
 
 
 def _inserted_values(insert: Any) -> Iterator[tuple[str, str]]:
     rows = insert.expression.expressions if isinstance(insert.expression, exp.Values) else []
     if len(rows) == 1:
-        for column, value in zip(insert.this.expressions, rows[0].expressions, strict=False):
-            if isinstance(value, exp.Literal):
-                yield column.name.lower(), value.name
+        for column, expression in zip(insert.this.expressions, rows[0].expressions, strict=False):
+            if (value := _constant(expression)) is not None:
+                yield column.name.lower(), value
+
+
+def _constant(expression: Any) -> str | None:
+    """Return the text of a number or a string. It may have a cast, as in `'...'::uuid`."""
+    value = expression.this if isinstance(expression, exp.Cast) else expression
+    return value.name if isinstance(value, exp.Literal) else None

@@ -1,7 +1,7 @@
 """Lists and ranks the steps of a consistency trial: calls, answers, crashes and errors.
 
 Two calls *conflict* if they have different senders and a common table, and one of them can write.
-The ranks only decide what a short report keeps. They blame no statement.
+The ranks only decide what a short report keeps, lowest first. They blame no statement.
 """
 
 import re
@@ -24,7 +24,7 @@ def steps_of(log: TrialLog, central_calls: Sequence[Call] = ()) -> list[TrialSte
         steps.append(TrialStep(at_ns=at_ns, text=f"{peer} {text}", rank=Rank.CENTRAL, style="fault"))
     for at_ns, peer, text in log.errors:
         steps.append(TrialStep(at_ns=at_ns, text=f"{peer} fails: {text}", rank=Rank.CENTRAL, style="broken"))
-    if log.found and log.found.answers:
+    if log.found and log.found.answers:  # a logged error may explain an unexpected status
         for at_ns, peer, text in log.logged_errors:
             steps.append(TrialStep(at_ns=at_ns, text=f"{peer} logs: {text}", rank=Rank.CENTRAL, style="broken"))
 
@@ -38,9 +38,9 @@ def steps_of(log: TrialLog, central_calls: Sequence[Call] = ()) -> list[TrialSte
 
 
 def _call_steps(log: TrialLog, central_calls: Sequence[Call]) -> Iterator[TrialStep]:
-    ranks = {call: Rank.CENTRAL if call in central_calls else _rank(log, call) for call in _listed_calls(log)}
+    ranks = {call: _rank(log, call) for call in _calls_with_own_rank(log)} | dict.fromkeys(central_calls, Rank.CENTRAL)
     for call in log.calls:
-        rank = ranks.get(call) or _rank_of_control(call, ranks)
+        rank = ranks[call] if call in ranks else _rank_of_control(call, ranks)
         if rank is not None:
             yield TrialStep(
                 at_ns=call.at_ns,
@@ -57,16 +57,16 @@ def _outcome(call: Call) -> str:
     """Return the reply to a call, or why it has none. Return "" if the reply says nothing."""
     request = call.request
     if request.replied_at_ns is None:
-        if request.reply:
+        if request.reply:  # the server has sent it
             return "the reply is lost"
         return "never runs" if request.arrived_at_ns is None else "no reply"
-    reply = "" if call.text.startswith(call.reply) else call.reply
+    reply = "" if call.text.startswith(call.reply) else call.reply  # PostgreSQL answers COMMIT with COMMIT
     if _has_waited(call):
         return f"{reply} (waited {seconds(call.at_ns - request.sent_at_ns)})".lstrip()
     return reply
 
 
-def _listed_calls(log: TrialLog) -> Iterator[Call]:
+def _calls_with_own_rank(log: TrialLog) -> Iterator[Call]:
     """Leave out the reads of tables that do not change, repeated polls, and undisturbed statements such as COMMIT."""
     changing_tables = {*log.differing_tables, *(table for call in log.calls for table in _written_tables(call))}
     writing_transactions = {call.transaction for call in log.calls if call.is_write}
@@ -134,6 +134,7 @@ def _rank_of_control(call: Call, ranks: dict[Call, Rank]) -> Rank | None:
 
 
 def _is_disturbed(log: TrialLog, call: Call) -> bool:
+    """Tell whether a call was hit by the fault, has failed, or has waited long."""
     if call is log.faulted_call:
         return True
     if _is_background(log, call) and not (call.is_sql and call.is_write):

@@ -97,6 +97,8 @@ def test_a_plain_anomaly_has_its_name_its_statements_and_advice(log, title, line
     [
         pytest.param(race(LOST_UPDATE.replace("5 WHERE id = 1", "5 WHERE id = 2"), N), id="another row"),
         pytest.param(race(LOST_UPDATE.replace("*", "m"), N), id="another column"),
+        pytest.param(race(LOST_UPDATE.replace("*", "count(*)"), N), id="a count"),
+        pytest.param(race(LOST_UPDATE.replace("id", "k").replace("5 WHERE k = 1", "5 WHERE k = 2"), N), id="no key"),
         pytest.param(race(LOST_UPDATE.replace("2 UPDATE", "2 BEGIN\n2 UPDATE") + "2 ROLLBACK", N), id="rolled back"),
         pytest.param(race(LOST_UPDATE.replace("5 WHERE id = 1", "5 -> OK, 0 rows affected"), N), id="no row changed"),
         pytest.param(race(LOST_UPDATE.replace("n = 0", "n = n + 1"), N), id="an increment in SQL"),
@@ -109,6 +111,7 @@ def test_a_plain_anomaly_has_its_name_its_statements_and_advice(log, title, line
         pytest.param(race(DUPLICATE.replace(" ->", " FOR UPDATE ->"), extra("t")), id="a locking check"),
         pytest.param(race(DUPLICATE, error="KeyError"), id="an unrelated error"),
         pytest.param(crash("1 BEGIN\n1! INSERT INTO t VALUES (1)", missing("parcels")), id="nothing committed"),
+        pytest.param(crash("1 BEGIN\n1! INSERT INTO t VALUES (1)\n1 COMMIT", missing("u")), id="committed later"),
         pytest.param(crash("1! INSERT INTO t VALUES (1)\n2 INSERT INTO t VALUES (1)", extra("t")), id="done twice"),
         pytest.param(crash(PAID_ALONE, changed("response to POST /a", "body")), id="only the response differs"),
     ],
@@ -169,7 +172,8 @@ def test_a_deadlock_is_named_only_if_the_application_fails(error):
     log = race(DEADLOCK.replace("ERROR", error), error="OperationalError")
     requests = [call.request for call in log.calls]
     requests[-1] = requests[-1]._replace(sent_at_ns=requests[-2].sent_at_ns)  # both wait at once
-    log = replace(log, calls=calls_of(requests, log.http_requests))
+    heartbeat = requests[-1]._replace(client="worker", origin=None, text="UPDATE workers SET n = 1", connection=3)
+    log = replace(log, calls=calls_of([*requests, heartbeat], log.http_requests))
     cause = cause_of(log)
     assert (cause.title, lines_of(cause)) == ("Deadlock on a and b", [3, 4, 5, 6])
     assert cause_of(replace(log, errors=[])).anomaly is None

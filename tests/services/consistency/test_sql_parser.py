@@ -21,6 +21,8 @@ ID = {"id": "1"}
         ("postgres", "UPDATE stock AS s SET n = 4 WHERE s.id = 1", {"n"}, ID),
         ("postgres", "UPDATE ONLY stock SET n = 4 WHERE id = 1", {"n"}, ID),
         ("postgres", "UPDATE stock SET n = 4 FROM shops WHERE id = 1", {"n"}, ID),
+        ("postgres", "UPDATE stock SET n = 4 FROM shops WHERE shops.id = 9", {"n"}, {}),
+        ("postgres", "UPDATE stock SET n = 4 WHERE stock.id = '1'::uuid", {"n"}, ID),
         ("postgres", "WITH c AS (SELECT 1) UPDATE stock SET n = 4 WHERE id = 1", {"n"}, ID),
         ("postgres", "UPDATE stock SET n = (SELECT 4 FROM shops WHERE id = 9) WHERE sku = 1", {"n"}, {"sku": "1"}),
         ("postgres", "UPDATE stock SET note = 'a where id = 7' WHERE sku = 1", {"note"}, {"sku": "1"}),
