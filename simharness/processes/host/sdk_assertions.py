@@ -1,7 +1,8 @@
 """Turn the assertions that a program makes with an Antithesis SDK into failures and goals.
 
-A false `always` or a reached `unreachable` is a *violation*, and becomes a `ProgramFailed` event.
-An assertion that must hold at least once, such as `sometimes`, becomes a `ProgramGoal` event.
+A false `always` or a reached `unreachable` is a *violation*, and becomes a `ProgramFailed` event, as does
+an unreadable record. An assertion that must hold at least once, such as `sometimes` or `always`, becomes
+a `ProgramGoal` event.
 
 An SDK writes a record when an assertion first holds in a process, and when it first fails. An
 instrumented program also begins with a *catalog*: a record with `hit` false for each assertion.
@@ -27,6 +28,7 @@ from simharness.support.raised import Raised
 from simharness.support.safe_repr import printable
 
 _GOAL_FUNCTION: Final = re.compile(r"(reachable|sometimes)(_all|_(greater|less)_than(_or_equal_to)?)?")
+"""Group 1 must equal `_Assertion.function`, so that a declared goal and the reached one have the same name."""
 
 
 class _Location(msgspec.Struct):
@@ -42,7 +44,8 @@ class _Assertion(msgspec.Struct):
     message: str
     hit: bool
     must_hit: bool
-    condition: bool
+    condition: Any
+    """Python's SDK writes whatever the program has passed, such as a length."""
     location: _Location = msgspec.field(default_factory=_Location)
     details: Any = None
 
@@ -87,7 +90,7 @@ def interpret_sdk_records(events: Iterable[dict[str, Any]], origins: Origins) ->
         if assertion.is_violated:
             yield _violation(assertion, origins)
         elif assertion.must_hit:
-            is_reached = assertion.hit and (assertion.condition or assertion.function == "reachable")
+            is_reached = assertion.hit and (bool(assertion.condition) or assertion.function == "reachable")
             yield _goal(assertion.function, assertion.message, is_reached=is_reached)
 
 

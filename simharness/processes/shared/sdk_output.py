@@ -6,6 +6,7 @@ an `SDK_RECORD` event, which `host/sdk_assertions.py` then interprets.
 """
 
 import json
+import re
 from collections.abc import Hashable
 from typing import Final
 
@@ -17,6 +18,7 @@ SDK_RECORD: Final = "ProgramSdkRecord"
 ASSERTION_KEY: Final = "antithesis_assert"
 """Other records hold the SDK's version, guidance for the search of Antithesis, or the program's own events."""
 VARIABLE_CHANGED: Final = f"a process has changed {SDK_VARIABLE}, so its assertions are not checked. Do not set it"
+_STRING: Final = re.compile(rb'"(?:[^"\\]|\\.)*+(?P<end>")?')
 
 
 class SdkOutput:
@@ -28,7 +30,8 @@ class SdkOutput:
 
     def write(self, writer: Hashable, data: bytes) -> None:
         """Record each complete assertion. `writer` identifies the open file, because a long record takes several writes."""
-        *records, rest = (self._incomplete_records.pop(writer, b"") + data).split(b"\n")
+        data = self._incomplete_records.pop(writer, b"") + data
+        *records, rest = _STRING.sub(_escape_line_breaks, data).split(b"\n")
         # Rust writes the line break separately, so a crash or another thread's record may come before it.
         if _is_json(rest):
             records.append(rest)
@@ -38,6 +41,11 @@ class SdkOutput:
             text = record.decode("utf-8", "replace")
             if ASSERTION_KEY in text:
                 self._log.record(SDK_RECORD, {"text": self._log.masked(text)})
+
+
+def _escape_line_breaks(string: re.Match[bytes]) -> bytes:
+    """The C++ SDK does not escape them. A string without an end belongs to a record that is cut off."""
+    return string[0].replace(b"\n", rb"\n") if string["end"] else string[0]
 
 
 def _is_json(data: bytes) -> bool:

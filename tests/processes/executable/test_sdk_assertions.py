@@ -185,6 +185,13 @@ def test_a_catalog_entry_is_a_goal_and_an_unreadable_record_fails() -> None:
     assert [event["signature"] for event in ran.of("a", "ProgramFailed")] == ["unreadable assertion"]
 
 
+@pytest.mark.parametrize(("condition", "failures"), [("3", 0), ('"a\nb"', 0), ("[]", 1), ("null", 1)])
+def test_a_condition_may_be_any_value_and_a_string_may_span_lines(condition: str, failures: int) -> None:
+    record = VIOLATION.replace('"condition": false', f'"condition": {condition}') + "\n"
+    code = f"import os; open(os.environ['{SDK_VARIABLE}'], 'w').write({record!r})"
+    assert errors(run({"a": python("-c", code)})) == ['always("m") is false'] * failures
+
+
 def test_a_violation_fails_the_setup() -> None:
     setup = [["sh", "-c", f"echo '{VIOLATION}' > ${SDK_VARIABLE}"]]
     with pytest.raises(OutsideError, match=r'always\("m"\) is false'):
