@@ -5,13 +5,14 @@ A quick edit, or a tool that restores the mtime, defeats that check. We also req
 file was written after the source's ctime, which every edit updates and no tool can restore.
 
 Each of our processes that imports the project's code calls `ignore_stale_bytecode` first. For
-executables, the tracer applies `is_stale` instead. pytest loads this module in every project, so it
-imports very little.
+executables, `processes/tracer/shared/bytecode.py` applies `is_stale` instead. pytest loads this module
+in every project, so it imports very little.
 """
 
 import os
 from collections.abc import Callable
 from importlib.machinery import SourceFileLoader
+from importlib.util import cache_from_source
 
 _Stat = Callable[[str], os.stat_result]
 _STANDARD_LIBRARY = os.__file__.removesuffix("os.py")
@@ -20,7 +21,8 @@ _STANDARD_LIBRARY = os.__file__.removesuffix("os.py")
 def is_stale(cache: str, source: str, stat: _Stat = os.stat) -> bool:
     """Tell whether a source file may have changed since the `.pyc` file `cache` was written.
 
-    Installed files are exempt. Unpacking an image gives them all a new ctime, and their caches are often read-only.
+    Installed packages and this Python's standard library are exempt. Unpacking an image gives all their
+    files a new ctime, and their caches are often read-only.
     """
     if source.startswith(_STANDARD_LIBRARY) or "/site-packages/" in source or "/dist-packages/" in source:
         return False
@@ -35,15 +37,16 @@ def ignore_stale_bytecode(stat: _Stat = os.stat) -> None:
     """Make imports treat stale bytecode as missing, so that Python compiles the source again.
 
     Args:
-        stat: A function that returns the real times of a file.
+        stat: A function that returns the real times of a file. Only the first call in a process can set it.
     """
     get_data = SourceFileLoader.get_data
     if get_data.__module__ == __name__:
         return
 
     def get_current_data(loader: SourceFileLoader, path: str) -> bytes:
-        if str(path).endswith(".pyc") and is_stale(path, str(loader.path), stat):
-            raise FileNotFoundError(path)
+        source = str(loader.path)
+        if str(path).endswith(".pyc") and path == cache_from_source(source) and is_stale(path, source, stat):
+            raise FileNotFoundError(path)  # to importlib, this means that there is no cache
         return get_data(loader, path)
 
     SourceFileLoader.get_data = get_current_data  # type: ignore[assignment]  # a stand-in
