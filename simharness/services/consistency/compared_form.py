@@ -1,7 +1,7 @@
 """Convert rows to their *compared form*, in which masked values look alike, and format values for reports.
 
 A *mask* marks a value that varies between correct runs, such as an id (`masks.py`). It hides only
-what a request has written: NULL stays apart from a value, and so does a value that is left as it was.
+what a request has written: NULL stays apart from a value, and so does a column that is left as it was.
 """
 
 from collections import defaultdict
@@ -32,6 +32,7 @@ class Masked(str):
     """The compared form of a masked value. It keeps the real value for reports.
 
     Rows are compared as JSON, in which this is a placeholder string that depends only on the time group.
+    So all values of a group are equal and hash alike, and none can serve as a key.
     """
 
     __slots__ = ("mask", "value")
@@ -50,8 +51,8 @@ class Masker:
     """Converts rows to their compared form.
 
     Times are compared by *group*: sorted times at one path belong to the same group while each is
-    within the tolerance of the one before. Call `group_times` with all rows first. Without that call,
-    all times are in one group.
+    within the tolerance of the one before. First call `group_times` for each table, with the rows of both
+    states. The times that it has not seen are all in one group.
     """
 
     def __init__(self, noise: Collection[Noise]) -> None:
@@ -84,8 +85,9 @@ class Masker:
         compared = dict(row.new)
         for column, value in row.written.items():
             path = (table, column)
+            # An existing row needs no mask if all serial runs have written the same value to it (`RowSample`).
             is_stable = bool(row.old) and (path, row.key) in self._stable_rows
-            # SQLite assigns the same ids in every serial run, but a race may swap them.
+            # Ids are masked anyway: SQLite assigns the same ones in every serial run, but a race may swap them.
             is_id = path in self._masks and self._masks[path].kind is MaskKind.ID
             if is_id or not is_stable:
                 compared[column] = self._compared(path, value)
@@ -96,7 +98,7 @@ class Masker:
             return self._masked(self._masks[path], value)
         item_path = (*path, PathStep.ITEM)
         keys_path = (*path, PathStep.KEYS)
-        if isinstance(value, dict) and keys_path in self._masks:
+        if isinstance(value, dict) and keys_path in self._masks:  # masked keys would collide in a dictionary
             entries = [[self._compared(keys_path, key), self._compared(item_path, item)] for key, item in value.items()]
             return sorted(entries, key=canonical_text)
         if isinstance(value, dict):

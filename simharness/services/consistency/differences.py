@@ -10,6 +10,7 @@ checks that both states use their new ids and tokens in the same places.
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import chain, islice
 from typing import Any
 
 from simharness.processes.shared.table_changes import State, TableChanges, TableRow
@@ -76,6 +77,10 @@ def _without_differing_fields(actual: list[Any], expected: list[Any]) -> tuple[l
     if Counter(map(canonical_text, actual)) == Counter(map(canonical_text, expected)):
         return actual, expected
     values = [*actual, *expected]
+    if all(isinstance(value, list) for value in values):
+        actual, expected = _without_differing_items(actual, expected)
+        if Counter(map(canonical_text, actual)) == Counter(map(canonical_text, expected)):
+            return actual, expected
     if not all(isinstance(value, dict) for value in values):
         return [None] * len(actual), [None] * len(expected)
     rows: list[TableRow] = [{} for _ in values]
@@ -85,6 +90,14 @@ def _without_differing_fields(actual: list[Any], expected: list[Any]) -> tuple[l
         for row, field in zip(rows, actual_fields + expected_fields, strict=True):
             row[name] = field
     return rows[: len(actual)], rows[len(actual) :]
+
+
+def _without_differing_items(actual: list[list[Any]], expected: list[list[Any]]) -> tuple[list[Any], list[Any]]:
+    """Do the same for the items of arrays. Sort them afterwards, because a field that differs may have ordered them."""
+    actual_items, expected_items = _without_differing_fields(list(chain(*actual)), list(chain(*expected)))
+    items = chain(actual_items, expected_items)
+    arrays = [sorted(islice(items, len(array)), key=canonical_text) for array in [*actual, *expected]]
+    return arrays[: len(actual)], arrays[len(actual) :]
 
 
 def _affected_rows(own: TableChanges, other: TableChanges) -> list[RowChange]:

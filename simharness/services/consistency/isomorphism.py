@@ -1,7 +1,7 @@
 """Decide whether two graphs with coloured nodes are isomorphic, by individualisation and refinement.
 
 This is the method of nauty (McKay and Piperno, "Practical graph isomorphism, II", 2014), without its pruning.
-The VF2++ of networkx does not serve, because it takes minutes for twenty equal orders with two lines each.
+The VF2++ of networkx does not serve, because it takes minutes for twenty identical components.
 
 The two graphs must have no node in common. `colours` has an entry for each node of both.
 """
@@ -46,7 +46,7 @@ def are_isomorphic(first: nx.Graph, second: nx.Graph, colours: Colours) -> bool:
     # A node with its own colour has found its partner. Its edges are right, since they have shaped the colours.
     first_parts = _components(first, [node for node in first if counts[refined[node]] > 1])
     second_parts = _components(second, [node for node in second if counts[refined[node]] > 1])
-    for part in first_parts:
+    for part in first_parts:  # isomorphism is an equivalence, so any match will do
         match = next((other for other in second_parts if _can_map(part, other, refined)), None)
         if match is None:
             return False
@@ -60,7 +60,7 @@ def _components(graph: nx.Graph, nodes: list[Hashable]) -> list[nx.Graph]:
 
 def _can_map(first: nx.Graph, second: nx.Graph, colours: Colours) -> bool:
     """Tell whether two graphs are isomorphic, by trying each partner for one node."""
-    chosen = next(iter(first))
+    chosen = next(iter(first))  # it gets a colour of its own, so the recursion goes on without it
     own_colours = {node: colours[node] for node in (*first, *second)}
     partners = [node for node in second if colours[node] == colours[chosen]]
     return any(are_isomorphic(first, second, own_colours | {chosen: _CHOSEN, other: _CHOSEN}) for other in partners)

@@ -9,8 +9,11 @@ The aim is to interrupt the service between any two durable writes, with few tri
 - A message without a reply is lost.
 - Before a write to SQLite or to a file, the service crashes.
 
-The last two cases leave a gap: no fault separates such a write from a message that follows it. So the
-service also crashes before that message.
+In the last two cases, no fault separates the write from a message that follows it. So the service also
+crashes before that message.
+
+The kind `crash` comes after a message, but before a SQLite statement or a file change. A reply is paired
+with its request by their numbers: the nth reply of a site is taken to answer the nth request.
 """
 
 from collections.abc import Sequence
@@ -62,13 +65,13 @@ def has_given_up(lost_reply: TrialFault, visits: Sequence[Visit]) -> bool:
             is_after_lost_reply = site.type == "reply" and (site.listed, visit.nth) == (lost_reply.site, lost_reply.nth)
         elif site == request_under_test:
             return True
-        elif visit.is_write:
+        elif visit.is_write:  # even one that is not compared, such as removing a lock file: a crash would skip it
             return False
     return False  # the client has not retried, so the service has coped with the lost reply
 
 
 def _first_request_of_test(visits: Sequence[Visit]) -> Visit:
-    """Return the request under test. The test peer also sends queries, to read the state."""
+    """Return the request under test. The queries with which the test peer reads the state come later."""
     requests = (visit for visit in visits if visit.interaction.site.type == "request")
     return next(visit for visit in requests if visit.interaction.site.service == TEST_PEER)
 
@@ -91,7 +94,7 @@ def messages_after_unanswered_writes(visits: Sequence[Visit]) -> list[Visit]:
 
 
 def _is_write_or_its_reply(visit: Visit) -> bool:
-    """Leave out reads, and the messages within a server's transaction, since no fault hits them or their replies."""
+    """Leave out reads, and the messages within a server's transaction, whose replies are not lost in any trial."""
     interaction = visit.interaction
     is_in_transaction_of_server = interaction.is_uncommitted and interaction.site.type != "statement"
     return interaction.effect.can_write and not is_in_transaction_of_server
@@ -104,7 +107,7 @@ def _is_pipelined(previous: Visit, message: Visit) -> bool:
 
 
 def durable_writes(writes: Sequence[Visit]) -> list[Visit]:
-    """Leave out each write inside a transaction, if a commit follows on its connection.
+    """Leave out each write inside a transaction, if a commit or another durable write follows on its connection.
 
     A write without a later commit stays, because the transaction may end in a way that we do not recognise.
     """

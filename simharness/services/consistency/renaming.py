@@ -5,17 +5,21 @@ revoked one, and whether a response has the token that was stored. So a run may 
 tokens than a serial run, but must use each in the same places.
 
 A *place* is one masked value in one row. A *link* joins the places that have the same id or token.
-A state is then a graph, and a renaming exists if the graphs of two states are isomorphic:
+A state is then a graph, and a renaming exists if the graphs of two states are isomorphic. Nodes with
+equal *labels* may be mapped to each other. An item of a JSON array is a node between its row and its places.
 
     row of accounts -- place signs_with -- link 9 -- place id -- row of api_keys
 
-Some masked values are in no link, and so are not compared at all: a token that occurs only once or
-has fewer than six characters, and each value whose mask is `MaskKind.NOISE`.
+Some masked values are in no link, and so are not compared at all: a new token that occurs only once,
+a word of fewer than six characters, an integer below 1,000, and each value whose mask is `MaskKind.NOISE`.
+
+`_words` guesses what a token is. A change there must treat all random values of one kind alike: if
+only some of them get a link, correct code fails now and then.
 """
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -30,6 +34,8 @@ from simharness.simulator.process_formats.consistency import RowDifference
 
 _WORD: Final = re.compile(r"[\w-]{6,}")
 """A token, which may be part of a URL or a message. Shorter words are often equal by chance."""
+_BASE64: Final = re.compile(r"([A-Za-z0-9+][A-Za-z0-9+/]{5,})=*")
+"""A whole value that is a token, even if `+` and `/` happen to split it into short words."""
 _NOT_RANDOM: Final = re.compile(r"\b\d{1,10}\.\d+Z?\b|(?<=[A-Za-z])(?:[-_]\d{1,3})+(?![\w-])")
 """Seconds with a fraction, or the number in `worker-2`. It does not matter whether one worker has written two rows."""
 _MIN_INTEGER: Final = 1_000
@@ -53,11 +59,17 @@ class _Row:
 
 
 @dataclass(eq=False)
+class _Item:
+    """An item of an array. Without this node, two items could swap one of their ids unnoticed."""
+
+    label: tuple[str, ...]
+
+
+@dataclass(eq=False)
 class _Place:
     row: _Row
     masked: Masked
     label: tuple[str, ...]
-    """Equal for the places of two states that a renaming may map to each other."""
 
     @property
     def path(self) -> ValuePath:
@@ -69,7 +81,7 @@ class _Place:
     def is_key(self) -> bool:
         """Whether it is the primary key of its row."""
         _, column = self.masked.mask.name
-        return [column] == self.row.key
+        return [column] == list(self.row.key)
 
 
 class _Name(NamedTuple):
@@ -83,17 +95,20 @@ class _Name(NamedTuple):
 
 
 class _Link(NamedTuple):
-    """A text can have any number of random words, so all names with the same places form one link."""
+    """A text can have any number of random words, so all names with the same label and places form one link.
 
-    label: Hashable
-    """Equal for the links of two states that a renaming may map to each other."""
+    That is why links compare by value. The other nodes compare by identity, so that no two graphs share one.
+    """
+
+    label: str | frozenset[ValuePath] | None
+    """The text of an old name, the paths of a weak token, or None for a name that may be renamed."""
     places: tuple[_Place, ...]
 
 
 def wrong_links(actual: ComparedState, expected: ComparedState) -> Iterator[RowDifference]:
     """Yield nothing if a renaming exists, and otherwise the wrong places. The compared rows must be equal."""
     removed = [changes.removed for state in (actual, expected) for changes in state.changes.values()]
-    old_words = set(_words(removed))
+    old_words = set(map(_without_dashes, _words(removed)))
     actual_graph = _graph_of(actual, old_words)
     expected_graph = _graph_of(expected, old_words)
     surplus, missing = _unmatched_places(actual_graph, expected_graph)
@@ -117,10 +132,10 @@ def _graph_of(state: ComparedState, old_words: set[str]) -> nx.Graph:
         changes = state.changes.get(table, UNCHANGED)
         for columns in rows:
             row = _Row(columns, changes.key, changes.is_response)
-            for place in _places(row, columns, label=(table, canonical_text(columns))):
+            for parent, child in _edges(row, row, columns, label=(table, canonical_text(columns))):
                 graph.add_node(row, label="row")
-                graph.add_node(place, label=place.label)
-                graph.add_edge(row, place)
+                graph.add_node(child, label=child.label)
+                graph.add_edge(parent, child)
 
     places = _places_among(graph)
     for name, sharing in (_places_by_id(places, state.changes) | _places_by_token(places, old_words)).items():
@@ -130,17 +145,22 @@ def _graph_of(state: ComparedState, old_words: set[str]) -> nx.Graph:
     return graph
 
 
-def _places(row: _Row, value: object, label: tuple[str, ...]) -> Iterator[_Place]:
-    """Yield the places in a value. The order of an array may be masked, so an item is labelled by its content."""
+def _edges(
+    row: _Row, parent: _Row | _Item, value: object, label: tuple[str, ...]
+) -> Iterator[tuple[_Row | _Item, _Item | _Place]]:
+    """Yield the edges that lead from `parent` to the places in a value, each as a parent and its child."""
     if isinstance(value, Masked):
         if value.mask.kind not in (MaskKind.TIME, MaskKind.NOISE):
-            yield _Place(row, value, label)
+            yield parent, _Place(row, value, label)
     elif isinstance(value, dict):
         for name, item in value.items():
-            yield from _places(row, item, (*label, name))
+            yield from _edges(row, parent, item, (*label, name))
     elif isinstance(value, list):
         for item in value:
-            yield from _places(row, item, (*label, canonical_text(item)))
+            node = _Item((*label, canonical_text(item)))  # not its index, because the order may be masked
+            if edges := list(_edges(row, node, item, node.label)):
+                yield parent, node
+                yield from edges
 
 
 def _places_by_id(places: Sequence[_Place], state: State) -> dict[_Name, list[_Place]]:
@@ -157,28 +177,40 @@ def _places_by_id(places: Sequence[_Place], state: State) -> dict[_Name, list[_P
 
 
 def _places_by_token(places: Sequence[_Place], old_words: set[str]) -> dict[_Name, list[_Place]]:
+    words = []
     texts = {}
     for place in places:
         # A UUID is both an id and a token. An integer id is no token, since two tables may have the same ids.
         if place.masked.mask.kind is not MaskKind.ID or not str(place.masked.value).isdigit():
-            texts[place] = f" {' '.join(_words(place.masked.value))} "
+            own_words = list(_words(place.masked.value))
+            words += own_words
+            texts[place] = _without_dashes(f" {' '.join(own_words)} ")
     found = {}
-    for word in dict.fromkeys(word for text in texts.values() for word in text.split()):
-        pattern = word if len(word) >= _MIN_INNER_CHARS else f" {word} "
-        found[_Name(word, is_old=word in old_words)] = [place for place, text in texts.items() if pattern in text]
+    for word in dict.fromkeys(words):
+        token = _without_dashes(word)
+        pattern = token if len(word) >= _MIN_INNER_CHARS else f" {token} "
+        if token:  # a line of dashes is no token
+            found[_Name(token, is_old=token in old_words)] = [place for place, text in texts.items() if pattern in text]
     return found
 
 
+def _without_dashes(text: str) -> str:
+    """A UUID may be stored without its dashes."""
+    return text.replace("-", "")
+
+
 def _words(value: object) -> Iterator[str]:
-    """Yield the words and integers in a value that could be tokens. A UUID may be stored without dashes, so none stay."""
+    """Yield the words and integers in a value that could be tokens."""
     if isinstance(value, dict | list):
         for item in value.values() if isinstance(value, dict) else value:
             yield from _words(item)
     elif isinstance(value, int) and abs(value) >= _MIN_INTEGER:
         yield str(abs(value))
     elif isinstance(value, str) and (value.isdigit() or unix_seconds(value) is None):
-        for word in _WORD.findall(_NOT_RANDOM.sub(" ", value)):
-            yield word.replace("-", "")
+        if words := _WORD.findall(_NOT_RANDOM.sub(" ", value)):
+            yield from words
+        elif match := _BASE64.fullmatch(value):
+            yield match[1]
 
 
 def _links(name: _Name, places: list[_Place]) -> list[_Link]:
@@ -227,7 +259,7 @@ def _describe_links(place: _Place, graph: nx.Graph) -> str:
 
     The value comes last. It differs anyway, and a short report shows only the first difference of two texts.
     """
-    links = [node for node in graph[place] if node is not place.row]
+    links = [node for node in graph[place] if isinstance(node, _Link)]
     others = list(dict.fromkeys(other for link in links for other in link.places if other is not place))
     if others:
         row = others[0].row

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from simharness.processes.shared.table_changes import State, TableChanges
 from simharness.services.consistency.differences import differences
-from simharness.services.consistency.masks import Mask, MaskKind, learn_masks, learn_unshifted_ids
+from simharness.services.consistency.masks import Mask, MaskKind, PathStep, learn_masks, learn_unshifted_ids
 from simharness.services.consistency.states import without_ignored
 from tests.benchmarks.generated_apps import Handler, Outcome, Schema, judge_pairs, outcome_of
 from tests.services.consistency.test_states import subjects
@@ -232,3 +232,43 @@ def test_another_difference_does_not_hide_a_wrong_link() -> None:
     masks = [Mask(path, MaskKind.TOKEN) for path in (("links", "data", "token"), ("mail", "token"))]
     assert subjects(state(1, ONE, 2), state(2, ONE, 1), masks) == ["links.data.views", "extra rows in mail"]
     assert "mail.token" in subjects(state(1, TWO, 2), state(2, ONE, 1), masks)
+
+
+def test_a_difference_in_an_array_does_not_hide_a_wrong_link_beside_it() -> None:
+    def state(views: int, copied: str) -> State:
+        return inserted(links=[{"data": [{"token": ONE, "views": views}]}], mail=[{"token": copied}])
+
+    masks = list(
+        learn_masks(state(1, ONE), inserted(links=[{"data": [{"token": TWO, "views": 1}]}], mail=[{"token": TWO}]))
+    )
+    assert subjects(state(1, ONE), state(2, ONE), masks) == ["links.data.0.views"]
+    assert "mail.token" in subjects(state(1, TWO), state(2, ONE), masks)
+
+
+def test_the_items_of_an_array_cannot_swap_a_token() -> None:
+    def state(first_key: str, second_key: str) -> State:
+        items = [{"order": ONE, "key": first_key}, {"order": TWO, "key": second_key}]
+        orders = [{"name": "a", "code": ONE, "key": THREE}, {"name": "b", "code": TWO, "key": FOUR}]
+        return inserted(lists=[{"items": items}], orders=orders)
+
+    paths = [
+        ("orders", "code"),
+        ("orders", "key"),
+        *(("lists", "items", PathStep.ITEM, name) for name in ("order", "key")),
+    ]
+    masks = [Mask(path, MaskKind.TOKEN) for path in paths]
+    assert not differences(state(THREE, FOUR), state(THREE, FOUR), masks)
+    assert differences(state(FOUR, THREE), state(THREE, FOUR), masks)
+
+
+@pytest.mark.parametrize(
+    ("token", "serial_token", "prefix"),
+    [("Ab3xC+4yEf4=", "Ab3xCd4yEf4=", ""), ("Ab3/Cd+e", "Ab3xCd4e", ""), ("Ab3-Cd4e", "Ab3xCd4e", "export-")],
+)
+def test_the_punctuation_in_a_token_does_not_matter(token: str, serial_token: str, prefix: str) -> None:
+    def state(stored: str, sent: str) -> State:
+        return inserted(links=[{"token": stored}], mail=[{"token": prefix + sent}])
+
+    masks = [Mask((table, "token"), MaskKind.TOKEN) for table in ("links", "mail")]
+    assert not differences(state(token, token), state(serial_token, serial_token), masks)
+    assert differences(state(token, serial_token), state(serial_token, serial_token), masks)
