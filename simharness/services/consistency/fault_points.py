@@ -18,6 +18,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 from simharness.search.coverage.fault_variant import FaultVariant
+from simharness.search.findings.trial_log import table_name
 from simharness.services.consistency.observation import Observation, Visit
 from simharness.services.consistency.order import Order
 from simharness.services.consistency.serial_runs import SerialRuns
@@ -32,6 +33,8 @@ _VARIANTS: Final[Mapping[tuple[Disturbance, str], FaultVariant]] = {
     ("hold", "connect"): FaultVariant.HELD_BRIEFLY,
     ("hold", "request"): FaultVariant.HELD_BRIEFLY,
     ("hold", "statement"): FaultVariant.HELD_BRIEFLY,
+    ("long_hold", "request"): FaultVariant.HELD_BRIEFLY,
+    ("long_hold", "statement"): FaultVariant.HELD_BRIEFLY,
     ("lose_request", "request"): FaultVariant.REQUEST_LOST,
     ("lose_reply", "reply"): FaultVariant.REPLY_LOST,
     ("crash", "reply"): FaultVariant.DIES_AFTER,
@@ -58,7 +61,7 @@ class TrialPoint(NamedTuple):
         return faults_for(self.variant, visit.interaction, visit.nth, faults_began, runs.scenario, hold_ms * NS_PER_MS)
 
 
-def hold_points(runs: SerialRuns, order: Order) -> list[TrialPoint]:
+def hold_points(runs: SerialRuns, order: Order, kind: Disturbance = "hold") -> list[TrialPoint]:
     """Return where the first request of an order can be held: at its own visits, and at the writes of its jobs."""
     run = runs.serial(order)
     background_writes = []
@@ -69,7 +72,7 @@ def hold_points(runs: SerialRuns, order: Order) -> list[TrialPoint]:
         background_writes = _background_writes(run, runs.options)
     own_visits = [visit for visit in run.visits if not run.is_background(visit)]
     # A hold is not a fault that `faults=False` rules out: any network can be slow.
-    return list(_points(runs, run, own_visits + background_writes, "hold", may_hit_any_service=True))
+    return list(_points(runs, run, own_visits + background_writes, kind, may_hit_any_service=True))
 
 
 def fault_points(runs: SerialRuns, position: int, kind: Disturbance) -> list[TrialPoint]:
@@ -86,6 +89,20 @@ def has_background_work(runs: SerialRuns, order: Order) -> bool:
         if any(visit.is_write and run.is_background(visit) for visit in compared_visits(run, runs.options)):
             return True
     return False
+
+
+def background_work_ms(runs: SerialRuns, order: Order) -> int:
+    """Return how long after its start the first request of an order still changes tables in the background, or 0."""
+    if not has_background_work(runs, order):
+        return 0
+    run = runs.serial(order, pacing=Pacing.SETTLED)
+    changed_tables = set(map(table_name, run.first.state))  # an idle poll and an ignored heartbeat change none
+    times = [
+        visit.after_ms
+        for visit in _background_writes(run, runs.options)
+        if changed_tables.intersection(map(table_name, visit.interaction.tables))
+    ]
+    return max(times, default=0)
 
 
 def is_sql(site: Site, options: CheckOptions) -> bool:

@@ -9,8 +9,9 @@ For a test that sends the requests A, B and C, the tree of C is:
 
     C twice, at the same time              listed by `first_trials`; the others by `after_trial`
       C twice, with a hold                   one for each hold (`listed_holds.py`)
+        C twice, with a long hold              if C has a job that the hold did not wait for; also for pairs
       C under a fault                        one for each fault (`listed_faults.py`)
-        C under a further fault                if the first fault was a lost reply
+        C under another fault instead          if the first fault was a lost reply
       B with C, at the same time
         B with C, with a hold
       A with C, at the same time
@@ -22,7 +23,6 @@ With `races=False`, the root sends C once without a fault. `trial_queue.py` deci
 """
 
 from collections.abc import Iterator, Sequence
-from typing import Final
 
 from simharness.processes.protocols import http
 from simharness.search.coverage.trial_list import CheckFindings, ListedTrial
@@ -37,10 +37,9 @@ from simharness.services.consistency.order import Order
 from simharness.services.consistency.request_findings import add_request_findings
 from simharness.services.consistency.serial_results import oracle_of, why_body_is_not_compared
 from simharness.services.consistency.serial_runs import SerialRuns
+from simharness.services.consistency.trials import long_holds
 from simharness.services.shared.consistency_script import is_success
 from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
-
-_AT_THE_SAME_TIME: Final = "at the same time"
 
 
 def first_trials(runs: SerialRuns) -> CheckFindings:
@@ -54,9 +53,9 @@ def first_trials(runs: SerialRuns) -> CheckFindings:
     positions = sorted(runs.requests, key=lambda position: http.is_safe(runs.requests[position].method))
     for position in positions:
         if runs.options.races:
-            findings.trials.append(_listed(runs, Order.of(position, position), _AT_THE_SAME_TIME))
+            findings.trials.append(_listed(runs, Order.of(position, position)))
         else:
-            findings.trials.append(_listed(runs, Order.of(position), "without a fault"))
+            findings.trials.append(_listed(runs, Order.of(position)))
     return findings
 
 
@@ -68,23 +67,24 @@ def after_trial(runs: SerialRuns, trial: ConsistencyTrial, visits: Sequence[Visi
     order = Order.of_trial(trial)
     masks = [mask for mask in oracle_of(runs, trial).masks if isinstance(mask, Mask)]
     findings = CheckFindings(masks=[mask.name for mask in masks])
-    if trial.fault is not None:
+    if trial.fault is not None:  # a hold is a fault too
         faults = further_faults(runs, order.start, trial.fault, visits)
-        findings.trials += [_listed(runs, order, str(fault), fault) for fault in faults]
+        findings.trials += [_listed(runs, order, fault) for fault in faults + long_holds(runs, trial)]
         return findings
 
     is_root = len(set(order.requests)) == 1
     has_races = trial.is_race
     if is_root:
         add_request_findings(findings, runs, order.start)
-        # Races on a server with one thread could not fail. The check is then vacuous, and says so.
+        # `overlaps` now has this request's server, if the request changes the state. A server with one
+        # thread makes the whole check vacuous, so its races are not worth running.
         is_single_threaded = False in findings.overlaps.values()
         has_races = trial.is_race and not is_single_threaded
     if is_root and has_races:
         findings.trials += _races_with_earlier_requests(runs, order.start)
     if is_root and runs.options.faults and _writes(runs, order.start):
         faults = first_faults(runs, order.start)
-        findings.trials += [_listed(runs, Order.of(order.start), str(fault), fault) for fault in faults]
+        findings.trials += [_listed(runs, Order.of(order.start), fault) for fault in faults]
     if has_races and any(_writes(runs, position) for position in order.requests):
         findings.trials += _races_with_holds(runs, order)
         findings.uncompared_bodies += _uncompared_bodies(runs, order, masks)
@@ -96,18 +96,15 @@ def after_trial(runs: SerialRuns, trial: ConsistencyTrial, visits: Sequence[Visi
 def _races_with_earlier_requests(runs: SerialRuns, position: int) -> Iterator[ListedTrial]:
     for earlier in range(1, position):
         if _writes(runs, earlier) or _writes(runs, position):
-            yield _listed(runs, Order.of(earlier, position), _AT_THE_SAME_TIME)
+            yield _listed(runs, Order.of(earlier, position))
 
 
 def _races_with_holds(runs: SerialRuns, order: Order) -> Iterator[ListedTrial]:
     """Yield the trials that hold either request. A trial always holds the request that it sends first."""
-    is_one_request = order == order.reversed()
-    for sent in [order] if is_one_request else [order, order.reversed()]:
-        held_name = runs.names[sent.requests[0]]
+    for sent in dict.fromkeys([order, order.reversed()]):
         for fault, is_inside_transaction in holds_of(runs, sent):
-            description = str(fault) if is_one_request else f"in {held_name}, {fault}"
             # A hold inside a transaction rarely finds more than the holds at its start and its commit.
-            yield _listed(runs, sent, description, fault, is_second_pass=is_inside_transaction)
+            yield _listed(runs, sent, fault, is_second_pass=is_inside_transaction)
 
 
 def _uncompared_bodies(runs: SerialRuns, order: Order, masks: Sequence[Mask]) -> Iterator[str]:
@@ -129,7 +126,7 @@ def _add_dependent_race(findings: CheckFindings, runs: SerialRuns, order: Order)
     """
     earlier, later = order.requests
     if not order.prelude:
-        findings.trials.append(_listed(runs, Order.of(earlier, later, has_prelude=True), _AT_THE_SAME_TIME))
+        findings.trials.append(_listed(runs, Order.of(earlier, later, has_prelude=True)))
         return
 
     # The prelude runs without the earlier request, and may have failed for that reason.
@@ -143,7 +140,7 @@ def _add_dependent_race(findings: CheckFindings, runs: SerialRuns, order: Order)
 
 def _needs_requests_between(runs: SerialRuns, order: Order) -> bool:
     """Tell whether the later request of a pair gets another answer, or changes fewer tables, than in the test."""
-    earlier, later = order.requests
+    earlier, later = order.requests  # only a trial with a hold reverses them
     if later <= earlier + 1:
         return False
     in_test = runs.alone(later)
@@ -161,8 +158,15 @@ def _writes(runs: SerialRuns, position: int) -> bool:
 
 
 def _listed(
-    runs: SerialRuns, order: Order, description: str, fault: TrialFault | None = None, *, is_second_pass: bool = False
+    runs: SerialRuns, order: Order, fault: TrialFault | None = None, *, is_second_pass: bool = False
 ) -> ListedTrial:
+    trial = runs.trial(order, fault)
+    if fault is None:
+        description = "at the same time" if trial.is_race else "without a fault"
+    elif len(set(order.requests)) > 1:
+        description = f"in {trial.names[0]}, {fault}"
+    else:
+        description = str(fault)
     if order.prelude:
         description += ", after the requests between them"
-    return ListedTrial(runs.trial(order, fault), description, is_second_pass)
+    return ListedTrial(trial, description, is_second_pass)

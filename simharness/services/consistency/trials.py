@@ -16,17 +16,23 @@ from msgspec.structs import replace
 
 from simharness.processes.protocols import http
 from simharness.services.consistency.conductor import MAX_READS, TrialConductor
-from simharness.services.consistency.fault_points import TrialPoint, fault_points, hold_points
+from simharness.services.consistency.fault_points import (
+    TrialPoint,
+    background_work_ms,
+    fault_points,
+    hold_points,
+    is_sql,
+)
 from simharness.services.consistency.gaps import is_working
 from simharness.services.consistency.order import Order
 from simharness.services.consistency.serial_results import oracle_of
 from simharness.services.consistency.serial_run_cache import OverlapProbe
 from simharness.services.consistency.serial_runs import Prepared, SerialRuns
 from simharness.services.shared.consistency_script import Pacing
-from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
+from simharness.simulator.process_formats.consistency import ConsistencyTrial, Disturbance, TrialFault
 
 _HOLD_MARGIN_MS: Final = 200
-"""A hold lasts this much longer than both requests need in a serial run."""
+"""A hold lasts this much longer than the work that should overtake it needs in a serial run."""
 _AFTER_HOLD_MS: Final = 5
 """The second request starts this long after the hold has begun."""
 _PROBE_HOLD_MS: Final = 2_000
@@ -67,7 +73,7 @@ def _find_point(runs: SerialRuns, trial: ConsistencyTrial, saved: TrialFault) ->
     If the exact point is gone, run the trial at the nearest points, and prefer the first at which it fails.
     """
     order = Order.of_trial(trial)
-    points = hold_points(runs, order) if trial.is_race else fault_points(runs, order.start, saved.kind)
+    points = hold_points(runs, order, saved.kind) if trial.is_race else fault_points(runs, order.start, saved.kind)
     for point in points:
         # What a fault leaves undone depends on the writes before it, so reordering them moves the point too.
         is_reordered = not trial.is_race and point.fault.write != saved.write
@@ -113,8 +119,34 @@ def _prepare_at(runs: SerialRuns, trial: ConsistencyTrial, point: TrialPoint | N
         return Prepared(conductor)
     if not trial.is_race:
         return Prepared(conductor, point.triggered(runs))
-    overtaking_run = runs.serial(order.reversed())
-    return _with_hold(runs, conductor, point, overtaking_run.last_answer.after_ms + _HOLD_MARGIN_MS)
+    return _with_hold(runs, conductor, point, _hold_ms(runs, order, point.fault.kind))
+
+
+def _hold_ms(runs: SerialRuns, order: Order, kind: Disturbance) -> int:
+    overtaking = order.reversed()
+    work_ms = runs.serial(overtaking).last_answer.after_ms
+    if kind == "long_hold":
+        work_ms = max(work_ms, background_work_ms(runs, overtaking))
+    return work_ms + _HOLD_MARGIN_MS
+
+
+def long_holds(runs: SerialRuns, trial: ConsistencyTrial) -> list[TrialFault]:
+    """Return the long form of a trial's hold, if the hold is at an SQL write and ends before the other request's job."""
+    tried = trial.fault
+    if tried is None or tried.kind != "hold" or not is_sql(tried.site, runs.options):
+        return []
+    order = Order.of_trial(trial)
+    hold_ms = _hold_ms(runs, order, "hold")
+    if _AFTER_HOLD_MS + background_work_ms(runs, order.reversed()) < hold_ms:
+        return []
+    point = _find_point(runs, trial, tried)
+    if point is None or not point.visit.is_write:
+        return []
+
+    # If the other request waits for a lock of the held one, a longer hold could only make it time out.
+    seen = runs.observe(cache_name=trial, prepare=lambda: _prepare_at(runs, trial, point))
+    has_overtaken = bool(seen.reads) and seen.last_answer.after_ms < point.visit.after_ms + hold_ms
+    return [replace(tried, kind="long_hold")] if has_overtaken else []
 
 
 def _with_hold(runs: SerialRuns, conductor: TrialConductor, point: TrialPoint, hold_ms: int) -> Prepared:

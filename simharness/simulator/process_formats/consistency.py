@@ -26,13 +26,14 @@ TIMEOUT_FACTOR: Final = 10
 NO_ANSWER: Final = 0
 """Stands in for the HTTP status of a request that got no response."""
 
-Disturbance = Literal["hold", "lose_reply", "lose_request", "crash", "crash_before"]
+Disturbance = Literal["hold", "long_hold", "lose_reply", "lose_request", "crash", "crash_before"]
 
 
 class TrialFault(msgspec.Struct, frozen=True, kw_only=True):
     """How a trial disturbs its first request at one of the request's statements or messages.
 
     A `hold` suspends the request just before that point, so that the second request can overtake it.
+    A `long_hold` also lets the background work of the second request overtake it.
     A `crash` comes after a message, but before a SQLite statement or a file change. `crash_before` prevents a message.
     """
 
@@ -52,6 +53,7 @@ class TrialFault(msgspec.Struct, frozen=True, kw_only=True):
         """Describe the fault, as in `web crashes after UPDATE orders`."""
         verbs = {
             "hold": "is held before",
+            "long_hold": "is held longer before",
             "lose_reply": "loses the reply to",
             "lose_request": "loses its connection before",
             "crash": "crashes after" if self.site.type == "request" else "crashes before",

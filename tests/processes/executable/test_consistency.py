@@ -67,11 +67,12 @@ def test_a_saved_file_fails_until_the_bug_is_fixed(bank: Path) -> None:
         at_night("test_sqlite[waits_for_stale_lock]", ["every retry fails"]),
         at_night("test_held_message", ["TimeoutError at bank.py"]),
         at_night("test_random_seed_data", [LOST_UPDATE]),
-        pytest.param(
-            "test_background",
-            ["twice: accounts.balance"],
-            marks=[pytest.mark.nightly, pytest.mark.xfail(reason="a hold ends before the other request's job begins")],
+        at_night("test_background", ["POST /in_background with POST /row_lock: accounts.balance"]),
+        at_night("test_two_late_jobs", ["twice: accounts.balance"]),
+        at_night(
+            "test_request_overwrites_a_late_job", ["POST /late_deposit with POST /process_lock: accounts.balance"]
         ),
+        at_night("test_correct_requests_with_a_late_job", []),
         at_night("test_sqlite[unhandled]", ["IntegrityError at bank.py"]),
         at_night("test_sqlite[unhandled_after_a_write]", ["twice: extra rows in entries", "under a fault: extra rows"]),
         at_night("test_accepts_one_of_two", ["POST /lost_update with POST /row_lock: accounts.balance"]),

@@ -75,6 +75,16 @@ def in_background(db):
     threading.Thread(target=job).start()
 
 
+def late_deposit(db):
+    def job():
+        time.sleep(10)  # longer than SQLite waits for a lock
+        with connect() as own:
+            own.execute("UPDATE accounts SET balance = balance + 1")
+
+    outbox(db)
+    threading.Thread(target=job).start()
+
+
 def logs_refusals(db):
     db.execute("BEGIN IMMEDIATE")
     add_entry(db)

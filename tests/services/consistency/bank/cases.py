@@ -110,6 +110,26 @@ def test_background(world):
 
 
 @sim.test(ON_SQLITE)
+def test_two_late_jobs(world):
+    with world.check_consistency(faults=False):
+        post("in_background")
+
+
+@sim.test(ON_SQLITE)
+def test_request_overwrites_a_late_job(world):
+    with world.check_consistency(faults=False):
+        post("late_deposit")
+        post("process_lock")
+
+
+@sim.test(ON_SQLITE)
+def test_correct_requests_with_a_late_job(world):
+    with world.check_consistency(faults=False):
+        post("late_deposit")
+        post("row_lock")
+
+
+@sim.test(ON_SQLITE)
 def test_endless_retries(world):
     with world.check_consistency():
         while True:
