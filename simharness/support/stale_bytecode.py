@@ -12,7 +12,6 @@ in every project, so it imports very little.
 import os
 from collections.abc import Callable
 from importlib.machinery import SourceFileLoader
-from importlib.util import cache_from_source
 
 _Stat = Callable[[str], os.stat_result]
 _STANDARD_LIBRARY = os.__file__.removesuffix("os.py")
@@ -33,6 +32,12 @@ def is_stale(cache: str, source: str, stat: _Stat = os.stat) -> bool:
         return False
 
 
+def _is_cache_of(source: str, path: str) -> bool:
+    """A loader also reads a package's data files. An import hook may put its own tag into the name of a cache."""
+    module_name = source.rpartition(os.sep)[2].removesuffix(".py")
+    return path.endswith(".pyc") and path.rpartition(os.sep)[2].startswith(f"{module_name}.")
+
+
 def ignore_stale_bytecode(stat: _Stat = os.stat) -> None:
     """Make imports treat stale bytecode as missing, so that Python compiles the source again.
 
@@ -45,7 +50,7 @@ def ignore_stale_bytecode(stat: _Stat = os.stat) -> None:
 
     def get_current_data(loader: SourceFileLoader, path: str) -> bytes:
         source = str(loader.path)
-        if str(path).endswith(".pyc") and path == cache_from_source(source) and is_stale(path, source, stat):
+        if _is_cache_of(source, str(path)) and is_stale(path, source, stat):
             raise FileNotFoundError(path)  # to importlib, this means that there is no cache
         return get_data(loader, path)
 
