@@ -36,8 +36,8 @@ _WORD: Final = re.compile(r"[\w-]{6,}")
 """A token, which may be part of a URL or a message. Shorter words are often equal by chance."""
 _BASE64: Final = re.compile(r"([A-Za-z0-9+][A-Za-z0-9+/]{5,})=*")
 """A whole value that is a token, even if `+` and `/` happen to split it into short words."""
-_NOT_RANDOM: Final = re.compile(r"\b\d{1,10}\.\d+Z?\b|(?<=[A-Za-z])(?:[-_]\d{1,3})+(?![\w-])")
-"""Seconds with a fraction, or the number in `worker-2`. It does not matter whether one worker has written two rows."""
+_NOT_RANDOM: Final = re.compile(r"\b\d{1,10}\.\d+Z?\b|(?<=[A-Za-z])(?:[-_/]\d{1,3})+(?![\w-])|-{3,}")
+"""Seconds with a fraction, a line of dashes, or the number in `worker-2`: any worker may write any row."""
 _MIN_INTEGER: Final = 1_000
 _MIN_INNER_CHARS: Final = 8
 """A token of this length is also found inside another word, as in `export-TOKEN`."""
@@ -188,9 +188,8 @@ def _places_by_token(places: Sequence[_Place], old_words: set[str]) -> dict[_Nam
     found = {}
     for word in dict.fromkeys(words):
         token = _without_dashes(word)
-        pattern = token if len(word) >= _MIN_INNER_CHARS else f" {token} "
-        if token:  # a line of dashes is no token
-            found[_Name(token, is_old=token in old_words)] = [place for place, text in texts.items() if pattern in text]
+        pattern = token if len(word) >= _MIN_INNER_CHARS else f" {token} "  # with spaces, only a whole word matches
+        found[_Name(token, is_old=token in old_words)] = [place for place, text in texts.items() if pattern in text]
     return found
 
 
@@ -200,16 +199,20 @@ def _without_dashes(text: str) -> str:
 
 
 def _words(value: object) -> Iterator[str]:
-    """Yield the words and integers in a value that could be tokens."""
+    """Yield the words and integers in a value that could be tokens.
+
+    `/reset/Ab3xCd4e` has the word `Ab3xCd4e`, and `Ab3/Cd+e` is one as a whole. `node-2`, 999 and a time have none.
+    """
     if isinstance(value, dict | list):
         for item in value.values() if isinstance(value, dict) else value:
             yield from _words(item)
     elif isinstance(value, int) and abs(value) >= _MIN_INTEGER:
         yield str(abs(value))
     elif isinstance(value, str) and (value.isdigit() or unix_seconds(value) is None):
-        if words := _WORD.findall(_NOT_RANDOM.sub(" ", value)):
+        text = _NOT_RANDOM.sub(" ", value)
+        if words := _WORD.findall(text):
             yield from words
-        elif match := _BASE64.fullmatch(value):
+        elif match := _BASE64.fullmatch(text):
             yield match[1]
 
 
@@ -234,7 +237,7 @@ def _unmatched_places(actual: nx.Graph, expected: nx.Graph) -> tuple[list[_Place
         # A key differs as soon as a reference to it does. Wait for the reference, which is what the code has written.
         if references := [place for place in surplus if not place.is_key]:
             return references, _surplus_places(expected, actual, colours)
-    if surplus:
+    if surplus:  # of the last colouring, which is the finest
         return surplus, _surplus_places(expected, actual, colours)
     return _places_among(actual), _places_among(expected)  # the colours cannot locate the difference
 

@@ -206,6 +206,14 @@ def test_a_returned_token_must_be_stored_in_any_form(stored, returned, number: i
     assert differences(state(number, number + 1), state(0, 0), masks)
 
 
+@pytest.mark.parametrize("name", ["node-{}", "node/{}"])
+def test_the_name_of_a_worker_is_no_token(name: str) -> None:
+    def state(*numbers: int) -> State:
+        return inserted(jobs=[{"worker": name.format(number)} for number in numbers])
+
+    assert not differences(state(1, 2), state(1, 1), [Mask(("jobs", "worker"), MaskKind.TOKEN)])
+
+
 def test_a_word_from_a_list_is_no_token() -> None:
     def state(*groups: str) -> State:
         return inserted(visits=[{"group": group} for group in groups])
