@@ -15,6 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from simharness.processes.protocols import http
+from simharness.processes.protocols.sql import BEGINS
 from simharness.services.consistency.conductor import MAX_READS, TrialConductor
 from simharness.services.consistency.fault_points import (
     TrialPoint,
@@ -28,7 +29,7 @@ from simharness.services.consistency.order import Order
 from simharness.services.consistency.serial_results import oracle_of
 from simharness.services.consistency.serial_run_cache import OverlapProbe
 from simharness.services.consistency.serial_runs import Prepared, SerialRuns
-from simharness.services.shared.consistency_script import Pacing
+from simharness.services.shared.consistency_script import Pacing, is_failure
 from simharness.simulator.process_formats.consistency import ConsistencyTrial, Disturbance, TrialFault
 
 _HOLD_MARGIN_MS: Final = 200
@@ -136,17 +137,30 @@ def long_holds(runs: SerialRuns, trial: ConsistencyTrial) -> list[TrialFault]:
     if tried is None or tried.kind != "hold" or not is_sql(tried.site, runs.options):
         return []
     order = Order.of_trial(trial)
-    hold_ms = _hold_ms(runs, order, "hold")
-    if _AFTER_HOLD_MS + background_work_ms(runs, order.reversed()) < hold_ms:
+    if _AFTER_HOLD_MS + background_work_ms(runs, order.reversed()) < _hold_ms(runs, order, "hold"):
         return []
-    point = _find_point(runs, trial, tried)
-    if point is None or not point.visit.is_write:
+    point = _find_point(runs, trial, replace(tried, kind="long_hold"))
+    if point is None or not point.visit.is_write or _has_write_lock_of_sqlite(point):
         return []
 
-    # If the other request waits for a lock of the held one, a longer hold could only make it time out.
-    seen = runs.observe(cache_name=trial, prepare=lambda: _prepare_at(runs, trial, point))
-    has_overtaken = bool(seen.reads) and seen.last_answer.after_ms < point.visit.after_ms + hold_ms
-    return [replace(tried, kind="long_hold")] if has_overtaken else []
+    # The short hold has shown what the two requests do to each other. A longer one only adds their timeouts.
+    seen = runs.observe(cache_name=replace(trial, fault=point.fault), prepare=lambda: _prepare_at(runs, trial, point))
+    began_ms = point.visit.after_ms
+    ended_ms = began_ms + _hold_ms(runs, order, "long_hold")
+    answers = seen.last.answers if seen.reads else []
+    has_timeout = any(is_failure(answer.status) and began_ms < answer.after_ms < ended_ms for answer in answers)
+    return [] if has_timeout else [point.fault]
+
+
+def _has_write_lock_of_sqlite(point: TrialPoint) -> bool:
+    """Tell whether a hold comes after a write in the same transaction of SQLite. No job can overtake it there."""
+    if point.fault.site.type != "statement":
+        return False
+    for visit in reversed(point.run.visits[: point.run.visits.index(point.visit)]):
+        statement = visit.interaction
+        if visit.is_write and statement.site.type == "statement" and visit.connection == point.visit.connection:
+            return statement.is_uncommitted or bool(BEGINS.match(statement.text))  # BEGIN IMMEDIATE is a write
+    return False
 
 
 def _with_hold(runs: SerialRuns, conductor: TrialConductor, point: TrialPoint, hold_ms: int) -> Prepared:

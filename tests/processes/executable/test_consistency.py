@@ -70,9 +70,10 @@ def test_a_saved_file_fails_until_the_bug_is_fixed(bank: Path) -> None:
         at_night("test_background", ["POST /in_background with POST /row_lock: accounts.balance"]),
         at_night("test_two_late_jobs", ["twice: accounts.balance"]),
         at_night(
-            "test_request_overwrites_a_late_job", ["POST /late_deposit with POST /process_lock: accounts.balance"]
+            "test_request_overwrites_a_late_job", ["POST /process_lock with POST /late_deposit: accounts.balance"]
         ),
-        at_night("test_correct_requests_with_a_late_job", []),
+        at_night("test_late_job_would_wait_for_sqlite", []),
+        at_night("test_request_would_time_out_in_a_long_hold", []),
         at_night("test_sqlite[unhandled]", ["IntegrityError at bank.py"]),
         at_night("test_sqlite[unhandled_after_a_write]", ["twice: extra rows in entries", "under a fault: extra rows"]),
         at_night("test_accepts_one_of_two", ["POST /lost_update with POST /row_lock: accounts.balance"]),

@@ -77,12 +77,30 @@ def in_background(db):
 
 def late_deposit(db):
     def job():
-        time.sleep(10)  # longer than SQLite waits for a lock
+        time.sleep(10)
         with connect() as own:
             own.execute("UPDATE accounts SET balance = balance + 1")
 
     outbox(db)
     threading.Thread(target=job).start()
+
+
+def two_late_writes(db):
+    def job():
+        for pause, write in ((1, add_entry), (9, outbox)):
+            time.sleep(pause)
+            with connect() as own:
+                write(own)
+
+    threading.Thread(target=job).start()
+
+
+def late_deposit_under_a_lock(db):
+    if not LOCK.acquire(timeout=3):
+        return 500
+    late_deposit(db)
+    LOCK.release()
+    return 200
 
 
 def logs_refusals(db):

@@ -118,15 +118,21 @@ def test_two_late_jobs(world):
 @sim.test(ON_SQLITE)
 def test_request_overwrites_a_late_job(world):
     with world.check_consistency(faults=False):
-        post("late_deposit")
         post("process_lock")
+        post("late_deposit")
 
 
 @sim.test(ON_SQLITE)
-def test_correct_requests_with_a_late_job(world):
+def test_late_job_would_wait_for_sqlite(world):
     with world.check_consistency(faults=False):
-        post("late_deposit")
         post("row_lock")
+        post("two_late_writes")
+
+
+@sim.test(ON_SQLITE)
+def test_request_would_time_out_in_a_long_hold(world):
+    with world.check_consistency(faults=False):
+        post("late_deposit_under_a_lock")
 
 
 @sim.test(ON_SQLITE)
