@@ -3,10 +3,12 @@
 from dataclasses import replace
 
 import pytest
+from msgspec import structs
 
 from simharness.search.findings.diagnosis import cause_of
 from simharness.search.findings.trial_log import calls_of, first_error
 from simharness.simulator.engine.call_trace import Request
+from simharness.simulator.process_formats.consistency import AnswerDifference
 from simharness.simulator.process_formats.interactions import RequestEffect
 from simharness.simulator.process_formats.origins import CodeLine, StatementOrigin
 from tests.services.consistency.trial_scripts import changed, crash, extra, missing, race
@@ -159,6 +161,15 @@ def test_a_trial_without_a_name_shows_its_conflicting_statements(log, lines):
 def test_a_lock_is_shown_even_among_many_statements(lock):
     script = "1 UPDATE t SET n = n + 1\n2 UPDATE t SET n = n * 2\n" * 20 + f"1 {lock}"
     assert lock in [step.text for step in cause_of(race(script, N)).steps]
+
+
+@pytest.mark.parametrize(
+    ("rows", "title"), [([extra("gifts")], "Unexpected state of gifts"), ([], "Too many successes")]
+)
+def test_wrong_answers_give_the_title_only_if_the_state_is_right(rows, title):
+    log = race(STALE, *rows)
+    answers = AnswerDifference(subject="too many successes", actual=[], serial=[])
+    assert cause_of(replace(log, found=structs.replace(log.found, answers=answers))).title == f"{title} in a race"
 
 
 def test_a_server_without_origins_gets_the_same_name():
