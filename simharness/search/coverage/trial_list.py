@@ -17,9 +17,10 @@ from simharness.simulator.process_formats.consistency import ConsistencyTrial, D
 
 _MAX_NAMES: Final = 6
 LIMITS_OF_EVERY_CHECK: Final = (
-    "No consistency check tries: three requests at once; a race together with a fault; crashes of databases "
-    "and brokers; holds before reads of tables that the other request does not write; races in work that begins "
-    "more than `settle_seconds` after a request. None compares the body of an error, or of a response under a fault."
+    "No consistency check tries: three requests at once; two holds in one race; a race together with a fault; "
+    "crashes of databases and brokers; holds before reads of tables that the other request does not write; races "
+    "in work that begins more than `settle_seconds` after a request. None compares the body of an error, or of a "
+    "response under a fault."
 )
 
 

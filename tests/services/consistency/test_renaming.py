@@ -74,6 +74,19 @@ def test_the_verdict_on_generated_applications_is_true(schema: Schema, count: in
     assert {Outcome.CORRECT, Outcome.STATE_FOUND} <= {outcome for outcome, _ in judged}
 
 
+@pytest.mark.xfail(strict=True, reason="the wrong state needs two holds, and a trial has one")
+def test_a_bug_that_needs_both_requests_to_be_held_is_found() -> None:
+    first = Handler(("write_n", "insert", "read_head", "set_head"), "n", "ann")
+    second = Handler(("refuse_if_n", "insert", "set_head"), "n", "bob")
+    assert outcome_of([first, second], Schema.FOREIGN_KEYS) is Outcome.STATE_FOUND
+
+
+@pytest.mark.xfail(strict=True, reason="without shifted ids, nothing shows that the number in the response is an id")
+def test_a_response_may_have_the_sqlite_id_of_the_other_request() -> None:
+    pair = [Handler(("insert", "set_head", "write_n"), "token", "ann"), Handler(("insert", "read_head"), "id", "bob")]
+    assert outcome_of(pair, Schema.SQLITE) is not Outcome.FALSE_ALARM
+
+
 def test_a_token_in_a_body_does_not_tell_the_winner_from_the_loser() -> None:
     pair = [Handler(("set_head", "write_n"), "token", "ann"), Handler(("refuse_if_n", "add_n"), "n", "bob")]
     assert outcome_of(pair, Schema.FOREIGN_KEYS) is not Outcome.FALSE_ALARM
