@@ -60,7 +60,7 @@ def _components(graph: nx.Graph, nodes: list[Hashable]) -> list[nx.Graph]:
 
 def _can_map(first: nx.Graph, second: nx.Graph, colours: Colours) -> bool:
     """Tell whether two graphs are isomorphic, by trying each partner for one node."""
-    chosen = next(iter(first))  # it gets a colour of its own, so the recursion goes on without it
+    chosen = next(iter(first))  # its new colour is unique, so the recursion leaves it out
     own_colours = {node: colours[node] for node in (*first, *second)}
     partners = [node for node in second if colours[node] == colours[chosen]]
     return any(are_isomorphic(first, second, own_colours | {chosen: _CHOSEN, other: _CHOSEN}) for other in partners)

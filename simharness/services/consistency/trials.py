@@ -76,7 +76,7 @@ def _find_point(runs: SerialRuns, trial: ConsistencyTrial, saved: TrialFault) ->
     order = Order.of_trial(trial)
     points = hold_points(runs, order, saved.kind) if trial.is_race else fault_points(runs, order.start, saved.kind)
     for point in points:
-        # What a fault leaves undone depends on the writes before it, so reordering them moves the point too.
+        # The effect of a fault depends on the writes before it, so reordering them moves the point too.
         is_reordered = not trial.is_race and point.fault.write != saved.write
         if point.fault.is_at_point_of(saved) and not is_reordered:
             return point
@@ -143,7 +143,7 @@ def long_holds(runs: SerialRuns, trial: ConsistencyTrial) -> list[TrialFault]:
     if point is None or not point.visit.is_write or _has_write_lock_of_sqlite(point):
         return []
 
-    # The short hold has shown what the two requests do to each other. A longer one only adds their timeouts.
+    # We guess that a request that fails during a long hold has timed out. The short hold has judged other failures.
     seen = runs.observe(cache_name=replace(trial, fault=point.fault), prepare=lambda: _prepare_at(runs, trial, point))
     began_ms = point.visit.after_ms
     ended_ms = began_ms + _hold_ms(runs, order, "long_hold")
