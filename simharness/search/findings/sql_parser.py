@@ -42,7 +42,7 @@ class ParsedSql(NamedTuple):
 
 @lru_cache(maxsize=1024)
 def parse_sql(text: str, dialect: SqlDialect) -> ParsedSql | None:
-    """Return what a query does, or None if sqlglot does not understand it."""
+    """Return what a query does, or None if sqlglot does not understand it or its written table is unclear."""
     logger = logging.getLogger("sqlglot")
     was_disabled = logger.disabled
     logger.disabled = True  # it warns about each statement that it does not know
@@ -54,6 +54,8 @@ def parse_sql(text: str, dialect: SqlDialect) -> ParsedSql | None:
         logger.disabled = was_disabled
     if not tree.find(exp.Select, exp.Insert, exp.Update, exp.Delete, exp.Merge):
         return None
+    if isinstance(tree, exp.Update | exp.Delete) and tree.this and tree.this.args.get("joins"):
+        return None  # in MySQL, it may write any of the joined tables, and only the schema tells which
 
     written_tables = tuple(dict.fromkeys(_written_tables(tree)))
     cte_names = [cte.alias.lower() for cte in tree.find_all(exp.CTE)]

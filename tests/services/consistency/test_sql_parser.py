@@ -50,6 +50,13 @@ def test_a_statement_that_is_not_understood_has_no_result_and_no_warning(text, c
     assert not caplog.records
 
 
+@pytest.mark.parametrize(
+    "text", ["UPDATE a JOIN b ON a.id = b.a SET n = 1", "UPDATE a, b SET b.n = 1", "DELETE b FROM a JOIN b USING (id)"]
+)
+def test_a_write_to_joined_tables_is_not_attributed_to_the_first(text):
+    assert parse_sql(text, "mysql") is None
+
+
 def test_only_a_report_imports_sqlglot():
     code = "import sys, simharness.report.story.trial_report; sys.exit('sqlglot' in sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True)
