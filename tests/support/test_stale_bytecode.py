@@ -96,6 +96,21 @@ def test_pytest_runs_an_edited_test(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("name", "is_readable"), [("flag.hook-1.pyc", False), ("flag.txt", True), ("other.pyc", True)])
+def test_a_loader_hides_only_the_cache_of_its_own_module(name: str, is_readable: bool, tmp_path: Path) -> None:
+    tmp_path.joinpath(name).write_text("older than the source", "utf-8")
+    tmp_path.joinpath("flag.py").touch()
+    code = f"""
+from importlib.machinery import SourceFileLoader
+from simharness.support.stale_bytecode import ignore_stale_bytecode
+ignore_stale_bytecode()
+SourceFileLoader("flag", "flag.py").get_data({name!r})
+"""
+    done = run_python(tmp_path, "-c", code)
+    assert (done.returncode == 0, "FileNotFoundError" in done.stderr) == (is_readable, not is_readable), done.stderr
+
+
+@pytest.mark.slow
 def test_a_worker_imports_the_edited_code(tmp_path: Path) -> None:
     add_bug_behind_bytecode(tmp_path / "flag.py")
     code = """

@@ -122,7 +122,9 @@ def test_broker_traffic_does_not_displace_sql():
 
 def test_a_poll_is_listed_once():
     polls = [call(at, at + 1, 1, f"GET lock {at}", "worker redis")._replace(effect=RequestEffect.READ) for at in (2, 4)]
-    assert len(steps_of(TrialLog(trial=PAIR, found=None, calls=calls_of(polls, {})))) == 1
+    log = TrialLog(trial=PAIR, found=None, calls=calls_of(polls, {}))
+    assert len(steps_of(log)) == 1
+    assert len(steps_of(log, central_calls=log.calls)) == 2, "unless an anomaly consists of these calls"
 
 
 @pytest.mark.parametrize("length", [1, 70, 700])
