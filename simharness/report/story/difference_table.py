@@ -31,7 +31,7 @@ class _Value(NamedTuple):
 
 def difference_table(found: Inconsistency) -> Table:
     """Return the differing state or, if the state is allowed, the differing answers."""
-    if found.answers and not found.serial:
+    if found.answers and not found.has_wrong_state:
         table = [["what differs", "this run", _order_name(found, (0, 1)), _order_name(found, (1, 0))]]
         by_request = zip(found.answers.actual, *found.answers.serial, strict=True)
         for number, answers in enumerate(by_request, start=1):

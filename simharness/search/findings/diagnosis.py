@@ -63,7 +63,7 @@ def _differing_tables(log: TrialLog) -> tuple[str, ...]:
 
 
 def _plain_title(log: TrialLog, tables: tuple[str, ...]) -> str:
-    if log.found and log.found.answers and not log.found.serial:  # a wrong state says more
+    if log.found and log.found.answers and not log.found.has_wrong_state:  # a wrong state says more
         subject = log.found.answers.subject.capitalize()
     elif tables:
         subject = f"Unexpected state of {tables[0]}"

@@ -80,7 +80,7 @@ def _is_race(failure: Failure) -> bool:
 
 def _wrong_rows(failure: Failure) -> list[RowDifference]:
     """Return the rows in which a trial differs from the closest serial run, if its final state is wrong."""
-    if failure.inconsistency is None or not failure.inconsistency.serial:
+    if failure.inconsistency is None or not failure.inconsistency.has_wrong_state:
         return []
     closest_run = failure.inconsistency.serial[0]
     return closest_run.rows
@@ -102,7 +102,7 @@ def _group_key(failure: Failure) -> _GroupKey:
     errors = frozenset(difference.subject for difference in failure.differences if difference.is_error)
     if failure.inconsistency is None:
         return _GroupKey("only_errors", (_is_race(failure), errors))
-    if not failure.inconsistency.serial:
+    if not failure.inconsistency.has_wrong_state:
         # A whole `Difference` includes its requests. A subject such as `status 500` says nothing about other requests.
         return _GroupKey("wrong_answers", frozenset(failure.differences))
     if _is_race(failure):

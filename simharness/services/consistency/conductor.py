@@ -142,9 +142,8 @@ class TrialConductor:
         inconsistency, accepted = oracle.judge(seen.last, explained_failures=self._explained_failures)
         if inconsistency is not None:
             self._allowed_in_a_row = 0
-            has_wrong_state = bool(inconsistency.serial)
             # Background work may still repair the state, but not an answer.
-            if has_wrong_state and len(seen.reads) < MAX_READS:
+            if inconsistency.has_wrong_state and len(seen.reads) < MAX_READS:
                 return StateReply(is_final=False)
             self._inconsistency = inconsistency
             return StateReply(is_final=True, inconsistency=inconsistency)

@@ -69,7 +69,7 @@ def hold_points(runs: SerialRuns, order: Order, kind: Disturbance = "hold") -> l
         # Background work is recognised by its time. Only a settled run pauses after the first answer,
         # which separates that work from the visits of the second request.
         run = runs.serial(order, pacing=Pacing.SETTLED)
-        background_writes = _background_writes(run, runs.options)
+        background_writes = _first_visits(_background_writes(run, runs.options))
     own_visits = [visit for visit in run.visits if not run.is_background(visit)]
     # A hold is not a fault that `faults=False` rules out: any network can be slow.
     return list(_points(runs, run, own_visits + background_writes, kind, may_hit_any_service=True))
@@ -97,11 +97,12 @@ def background_work_ms(runs: SerialRuns, order: Order) -> int:
         return 0
     run = runs.serial(order, pacing=Pacing.SETTLED)
     changed_tables = set(map(table_name, run.first.state))  # an idle poll and an ignored heartbeat change none
-    times = [
-        visit.after_ms
-        for visit in _background_writes(run, runs.options)
-        if changed_tables.intersection(map(table_name, visit.interaction.tables))
-    ]
+    # A statement that recurs after the state has settled is a poll. It never ends, so only its first visit counts.
+    alone = runs.alone(order.requests[0])
+    polls = {visit.interaction.site for visit in alone.visits if visit.after_ms > alone.first.after_ms}
+    writes = _background_writes(run, runs.options)
+    work = _first_visits(writes) + [visit for visit in writes if visit.interaction.site not in polls]
+    times = [visit.after_ms for visit in work if changed_tables.intersection(map(table_name, visit.interaction.tables))]
     return max(times, default=0)
 
 
@@ -140,13 +141,20 @@ def _is_change_by_application(interaction: Interaction) -> bool:
 
 
 def _background_writes(run: Observation, options: CheckOptions) -> list[Visit]:
-    """Return the first visit of each SQL statement that writes in the pause after the first request."""
-    first_visits: dict[Site, Visit] = {}
+    """Return the SQL statements that write in the pause after the first request."""
+    writes = []
     for visit in run.visits:
-        site = visit.interaction.site
         is_in_pause = 0 < visit.after_ms - run.first_answer.after_ms < options.settle_ms
-        if is_sql(site, options) and is_in_pause and visit.interaction.effect is RequestEffect.WRITE:
-            first_visits.setdefault(site, visit)
+        if is_sql(visit.interaction.site, options) and is_in_pause and visit.interaction.effect is RequestEffect.WRITE:
+            writes.append(visit)
+    return writes
+
+
+def _first_visits(visits: list[Visit]) -> list[Visit]:
+    """Keep the first visit of each site."""
+    first_visits: dict[Site, Visit] = {}
+    for visit in visits:
+        first_visits.setdefault(visit.interaction.site, visit)
     return list(first_visits.values())
 
 

@@ -9,7 +9,7 @@ For a test that sends the requests A, B and C, the tree of C is:
 
     C twice, at the same time              listed by `first_trials`; the others by `after_trial`
       C twice, with a hold                   one for each hold (`listed_holds.py`)
-        C twice, with a long hold              if C has a job that the hold did not wait for; also for pairs
+        C twice, with a long hold              if a hold at an SQL write is too short for a job; also for pairs
       C under a fault                        one for each fault (`listed_faults.py`)
         C under another fault instead          if the first fault was a lost reply
       B with C, at the same time
@@ -20,6 +20,7 @@ For a test that sends the requests A, B and C, the tree of C is:
           A with C, after B, with a hold
 
 With `races=False`, the root sends C once without a fault. `trial_queue.py` decides the order of the trials.
+It runs those of the *second pass*, which are unlikely to find more, after all others.
 """
 
 from collections.abc import Iterator, Sequence
@@ -31,13 +32,13 @@ from simharness.services.consistency.fault_points import compared_writes
 from simharness.services.consistency.gaps import gaps_of_test
 from simharness.services.consistency.listed_faults import first_faults, further_faults
 from simharness.services.consistency.listed_holds import holds_of
+from simharness.services.consistency.long_holds import fails_cleanly, long_hold_point
 from simharness.services.consistency.masks import Mask
 from simharness.services.consistency.observation import Visit
 from simharness.services.consistency.order import Order
 from simharness.services.consistency.request_findings import add_request_findings
 from simharness.services.consistency.serial_results import oracle_of, why_body_is_not_compared
 from simharness.services.consistency.serial_runs import SerialRuns
-from simharness.services.consistency.trials import long_holds
 from simharness.services.shared.consistency_script import is_success
 from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
 
@@ -67,30 +68,55 @@ def after_trial(runs: SerialRuns, trial: ConsistencyTrial, visits: Sequence[Visi
     order = Order.of_trial(trial)
     masks = [mask for mask in oracle_of(runs, trial).masks if isinstance(mask, Mask)]
     findings = CheckFindings(masks=[mask.name for mask in masks])
+    is_root = len(set(order.requests)) == 1
     if trial.fault is not None:  # a hold is a fault too
         faults = further_faults(runs, order.start, trial.fault, visits)
-        findings.trials += [_listed(runs, order, fault) for fault in faults + long_holds(runs, trial)]
-        return findings
-
-    is_root = len(set(order.requests)) == 1
-    has_races = trial.is_race
-    if is_root:
-        add_request_findings(findings, runs, order.start)
-        # `overlaps` now has this request's server, if the request changes the state. A server with one
-        # thread makes the whole check vacuous, so its races are not worth running.
-        is_single_threaded = False in findings.overlaps.values()
-        has_races = trial.is_race and not is_single_threaded
-    if is_root and has_races:
-        findings.trials += _races_with_earlier_requests(runs, order.start)
-    if is_root and runs.options.faults and _writes(runs, order.start):
-        faults = first_faults(runs, order.start)
-        findings.trials += [_listed(runs, Order.of(order.start), fault) for fault in faults]
-    if has_races and any(_writes(runs, position) for position in order.requests):
-        findings.trials += _races_with_holds(runs, order)
-        findings.uncompared_bodies += _uncompared_bodies(runs, order, masks)
-        if _needs_requests_between(runs, order):
-            _add_dependent_race(findings, runs, order)
+        findings.trials += [_listed(runs, order, fault) for fault in faults]
+        _add_long_hold(findings, runs, order, trial.fault)
+    elif is_root:
+        _add_children_of_root(findings, runs, order, masks)
+    else:
+        _add_children_of_race(findings, runs, order, masks)
     return findings
+
+
+def _add_children_of_root(findings: CheckFindings, runs: SerialRuns, order: Order, masks: Sequence[Mask]) -> None:
+    """Add what one request does by itself, its races with earlier requests, its faults and its holds."""
+    position = order.start
+    add_request_findings(findings, runs, position)
+    # `overlaps` now has this request's server, if the request changes the state. A server with one
+    # thread makes the whole check vacuous, so its races are not worth running.
+    is_single_threaded = not all(findings.overlaps.values())
+    has_races = runs.options.races and not is_single_threaded
+    if has_races:
+        findings.trials += _races_with_earlier_requests(runs, position)
+    if runs.options.faults and _writes(runs, position):
+        findings.trials += [_listed(runs, Order.of(position), fault) for fault in first_faults(runs, position)]
+    if has_races:
+        _add_children_of_race(findings, runs, order, masks)
+
+
+def _add_children_of_race(findings: CheckFindings, runs: SerialRuns, order: Order, masks: Sequence[Mask]) -> None:
+    """Add the holds of two requests that have started together, unless both only read."""
+    if not any(_writes(runs, position) for position in order.requests):
+        return
+    findings.trials += _races_with_holds(runs, order)
+    findings.uncompared_bodies += _uncompared_bodies(runs, order, masks)
+    if _needs_requests_between(runs, order):
+        _add_dependent_race(findings, runs, order)
+
+
+def _add_long_hold(findings: CheckFindings, runs: SerialRuns, order: Order, tried: TrialFault) -> None:
+    """Repeat a hold that was too short for the other request's job. If a request fails cleanly in it, report a gap."""
+    point = long_hold_point(runs, order, tried)
+    if point is None:
+        return
+    listed = _listed(runs, order, point.fault)
+    if fails_cleanly(runs, listed.trial, point):
+        reason = "a request fails during the hold, as by a timeout"
+        findings.gaps.append(f"a race of {listed.trial.title} with a hold that waits for a background job: {reason}")
+    else:
+        findings.trials.append(listed)
 
 
 def _races_with_earlier_requests(runs: SerialRuns, position: int) -> Iterator[ListedTrial]:

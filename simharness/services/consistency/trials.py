@@ -15,26 +15,19 @@ from typing import Final
 from msgspec.structs import replace
 
 from simharness.processes.protocols import http
-from simharness.processes.protocols.sql import BEGINS
 from simharness.services.consistency.conductor import MAX_READS, TrialConductor
-from simharness.services.consistency.fault_points import (
-    TrialPoint,
-    background_work_ms,
-    fault_points,
-    hold_points,
-    is_sql,
-)
+from simharness.services.consistency.fault_points import TrialPoint, background_work_ms, fault_points, hold_points
 from simharness.services.consistency.gaps import is_working
 from simharness.services.consistency.order import Order
 from simharness.services.consistency.serial_results import oracle_of
 from simharness.services.consistency.serial_run_cache import OverlapProbe
 from simharness.services.consistency.serial_runs import Prepared, SerialRuns
-from simharness.services.shared.consistency_script import Pacing, is_failure
+from simharness.services.shared.consistency_script import Pacing
 from simharness.simulator.process_formats.consistency import ConsistencyTrial, Disturbance, TrialFault
 
 _HOLD_MARGIN_MS: Final = 200
 """A hold lasts this much longer than the work that should overtake it needs in a serial run."""
-_AFTER_HOLD_MS: Final = 5
+SECOND_REQUEST_DELAY_MS: Final = 5
 """The second request starts this long after the hold has begun."""
 _PROBE_HOLD_MS: Final = 2_000
 """How long `can_overlap` holds a request."""
@@ -120,10 +113,11 @@ def _prepare_at(runs: SerialRuns, trial: ConsistencyTrial, point: TrialPoint | N
         return Prepared(conductor)
     if not trial.is_race:
         return Prepared(conductor, point.triggered(runs))
-    return _with_hold(runs, conductor, point, _hold_ms(runs, order, point.fault.kind))
+    return _with_hold(runs, conductor, point, hold_duration_ms(runs, order, point.fault.kind))
 
 
-def _hold_ms(runs: SerialRuns, order: Order, kind: Disturbance) -> int:
+def hold_duration_ms(runs: SerialRuns, order: Order, kind: Disturbance) -> int:
+    """Return how long the first request of a race is held. A long hold also waits for the second request's jobs."""
     overtaking = order.reversed()
     work_ms = runs.serial(overtaking).last_answer.after_ms
     if kind == "long_hold":
@@ -131,42 +125,10 @@ def _hold_ms(runs: SerialRuns, order: Order, kind: Disturbance) -> int:
     return work_ms + _HOLD_MARGIN_MS
 
 
-def long_holds(runs: SerialRuns, trial: ConsistencyTrial) -> list[TrialFault]:
-    """Return the long form of a trial's hold, if the hold is at an SQL write and ends before the other request's job."""
-    tried = trial.fault
-    if tried is None or tried.kind != "hold" or not is_sql(tried.site, runs.options):
-        return []
-    order = Order.of_trial(trial)
-    if _AFTER_HOLD_MS + background_work_ms(runs, order.reversed()) < _hold_ms(runs, order, "hold"):
-        return []
-    point = _find_point(runs, trial, replace(tried, kind="long_hold"))
-    if point is None or not point.visit.is_write or _has_write_lock_of_sqlite(point):
-        return []
-
-    # We guess that a request that fails during a long hold has timed out. The short hold has judged other failures.
-    seen = runs.observe(cache_name=replace(trial, fault=point.fault), prepare=lambda: _prepare_at(runs, trial, point))
-    began_ms = point.visit.after_ms
-    ended_ms = began_ms + _hold_ms(runs, order, "long_hold")
-    answers = seen.last.answers if seen.reads else []
-    has_timeout = any(is_failure(answer.status) and began_ms < answer.after_ms < ended_ms for answer in answers)
-    return [] if has_timeout else [point.fault]
-
-
-def _has_write_lock_of_sqlite(point: TrialPoint) -> bool:
-    """Tell whether a hold comes after a write in the same transaction of SQLite. No job can overtake it there."""
-    if point.fault.site.type != "statement":
-        return False
-    for visit in reversed(point.run.visits[: point.run.visits.index(point.visit)]):
-        statement = visit.interaction
-        if visit.is_write and statement.site.type == "statement" and visit.connection == point.visit.connection:
-            return statement.is_uncommitted or bool(BEGINS.match(statement.text))  # BEGIN IMMEDIATE is a write
-    return False
-
-
 def _with_hold(runs: SerialRuns, conductor: TrialConductor, point: TrialPoint, hold_ms: int) -> Prepared:
     """Hold the first request at `point`, and change the conductor's script to send the second during the hold."""
     assert conductor.script is not None
-    conductor.script = replace(conductor.script, overlap_ms=point.visit.after_ms + _AFTER_HOLD_MS)
+    conductor.script = replace(conductor.script, overlap_ms=point.visit.after_ms + SECOND_REQUEST_DELAY_MS)
     return Prepared(conductor, point.triggered(runs, hold_ms))
 
 

@@ -178,6 +178,11 @@ class Inconsistency(msgspec.Struct, frozen=True, kw_only=True):
     """Identifies the finding, so that duplicates can be recognised."""
 
     @property
+    def has_wrong_state(self) -> bool:
+        """Whether the final state matches no serial run. If False, only `answers` is wrong."""
+        return bool(self.serial)
+
+    @property
     def headline(self) -> str:
         """A one-sentence summary of the requests and their responses."""
         answers = [str(status) if status != NO_ANSWER else "nothing" for status in self.statuses]

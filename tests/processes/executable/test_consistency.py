@@ -69,11 +69,20 @@ def test_a_saved_file_fails_until_the_bug_is_fixed(bank: Path) -> None:
         at_night("test_random_seed_data", [LOST_UPDATE]),
         at_night("test_background", ["POST /in_background with POST /row_lock: accounts.balance"]),
         at_night("test_two_late_jobs", ["twice: accounts.balance"]),
-        at_night(
-            "test_request_overwrites_a_late_job", ["POST /process_lock with POST /late_deposit: accounts.balance"]
+        *(
+            at_night(
+                f"test_request_overwrites_a_late_job[{handler}-{job}]",
+                [f"POST /{handler} with POST /{job}: accounts.balance"],
+            )
+            for handler, job in (
+                ("process_lock", "late_deposit"),
+                ("process_lock", "late_second_update"),
+                ("rollback_first", "late_deposit"),
+            )
         ),
         at_night("test_late_job_would_wait_for_sqlite", []),
-        at_night("test_request_would_time_out_in_a_long_hold", []),
+        at_night("test_timeout_in_a_long_hold[entry_before_the_lock]", ["twice: extra rows in entries"]),
+        at_night("test_timeout_in_a_long_hold[raises_without_the_lock]", ["KeyError at bank.py"]),
         at_night("test_sqlite[unhandled]", ["IntegrityError at bank.py"]),
         at_night("test_sqlite[unhandled_after_a_write]", ["twice: extra rows in entries", "under a fault: extra rows"]),
         at_night("test_accepts_one_of_two", ["POST /lost_update with POST /row_lock: accounts.balance"]),
@@ -91,6 +100,9 @@ def test_each_finding_is_reported_once(bank: Path, test: str, signatures: list[s
         ("test_one_thread", "Inconclusive", "web answered no other request during a write"),
         ("test_tls", "Unfinished", "which use TLS"),
         at_night("test_broken_after_one_request", "Inconclusive", "POST /leaks_lock #2, which answered 500,"),
+        at_night(
+            "test_timeout_in_a_long_hold[late_deposit_under_a_lock]", "Pass", "a hold that waits for a background job"
+        ),
         at_night("test_endless_retries", "Unfinished", "Limit the retries"),
         at_night("test_ignores_too_much", "Pass", "changed by no single request: entrys."),
         at_night("test_sqlite[nothing]", "Inconclusive", "succeeded and changed the state"),

@@ -103,6 +103,32 @@ def late_deposit_under_a_lock(db):
     return 200
 
 
+def entry_before_the_lock(db):
+    add_entry(db)
+    return late_deposit_under_a_lock(db)
+
+
+def raises_without_the_lock(db):
+    if late_deposit_under_a_lock(db) != 200:
+        raise KeyError
+
+
+def late_second_update(db):
+    def job():
+        for pause, column in ((0.05, "version"), (10, "balance")):
+            time.sleep(pause)
+            with connect() as own:
+                own.execute(f"UPDATE accounts SET {column} = {column} + 1")
+
+    threading.Thread(target=job).start()
+
+
+def rollback_first(db):
+    db.execute("BEGIN IMMEDIATE")
+    db.execute("ROLLBACK")
+    process_lock(db)
+
+
 def logs_refusals(db):
     db.execute("BEGIN IMMEDIATE")
     add_entry(db)

@@ -115,11 +115,13 @@ def test_two_late_jobs(world):
         post("in_background")
 
 
+@pytest.mark.parametrize("job", ["late_deposit", "late_second_update"])
+@pytest.mark.parametrize("handler", ["process_lock", "rollback_first"])
 @sim.test(ON_SQLITE)
-def test_request_overwrites_a_late_job(world):
+def test_request_overwrites_a_late_job(world, handler, job):
     with world.check_consistency(faults=False):
-        post("process_lock")
-        post("late_deposit")
+        post(handler)
+        post(job)
 
 
 @sim.test(ON_SQLITE)
@@ -129,10 +131,11 @@ def test_late_job_would_wait_for_sqlite(world):
         post("two_late_writes")
 
 
+@pytest.mark.parametrize("handler", ["late_deposit_under_a_lock", "entry_before_the_lock", "raises_without_the_lock"])
 @sim.test(ON_SQLITE)
-def test_request_would_time_out_in_a_long_hold(world):
+def test_timeout_in_a_long_hold(world, handler):
     with world.check_consistency(faults=False):
-        post("late_deposit_under_a_lock")
+        post(handler)
 
 
 @sim.test(ON_SQLITE)
