@@ -16,7 +16,7 @@ from properties.real.tables import table_of_blind_analyses, table_of_entries, ta
 from simharness.cli.main import COMMANDS, build_parser
 from simharness.processes.tracer.abi.x86_64 import CALL_NUMBERS
 from simharness.processes.tracer.calls.table import CALLS, Support
-from simharness.pytest_plugin.session_state import OPTIONS
+from simharness.pytest_plugin.session_state import all_options
 from simharness.simulator.plugins.registry import names
 from tests.documents import ROOT
 
@@ -48,7 +48,7 @@ def commands() -> dict[str, argparse.ArgumentParser]:
 def pytest_options() -> argparse.ArgumentParser:
     """Return a parser with the options of the pytest plugin."""
     parser = argparse.ArgumentParser()
-    for name, form in OPTIONS.items():
+    for name, form in all_options().items():
         parser.add_argument(name, **form)
     return parser
 

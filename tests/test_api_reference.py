@@ -14,8 +14,8 @@ import pytest
 
 import simharness as sim
 from docs.api_source import LISTED, find
+from simharness.processes.shared.service_events import TEST_RETURNED
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.process_formats.service_test import TEST_RETURNED
 from simharness.simulator.scenario.assertions import worst_outcome
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.support.code_reference import load_reference

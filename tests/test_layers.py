@@ -38,7 +38,7 @@ class Edge(NamedTuple):
 
 TRACER: Final = "simharness.processes.tracer."
 TRACER_KERNEL: Final = f"{TRACER}machine"
-SANDBOX_PROBE: Final = "simharness/cli/optional_features.py"
+SANDBOX_PROBE: Final = "simharness/services/commands/optional_features.py"
 """The exception to rule 2: `simharness doctor` tries the guest's real sandbox, in a child process."""
 TRACER_CALLS: Final = f"{TRACER}calls"
 """The exception to rule 3: as in any kernel, the handlers of system calls use the state of the kernel that calls them."""

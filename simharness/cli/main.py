@@ -30,7 +30,7 @@ _COMMANDS_BY_PURPOSE: Final = {
             "simharness.cli.commands.new_command", "create an example project with a planted bug", WRITTEN
         ),
         "doctor": Subcommand(
-            "simharness.cli.commands.doctor_command",
+            "simharness.services.commands.doctor_command",
             "check that executables can run, and list installed servers",
             "0 executables can run, 2 bad input or they cannot",
         ),
@@ -45,12 +45,12 @@ _COMMANDS_BY_PURPOSE: Final = {
             "0 valid, 2 bad input",
         ),
         "watch": Subcommand(
-            "simharness.cli.commands.watch_command",
+            "simharness.processes.commands.watch_command",
             "rerun a scenario or a property after each edit",
             "2 bad input, 130 interrupted",
         ),
         "live": Subcommand(
-            "simharness.cli.commands.live_command",
+            "simharness.live.live_command",
             "run a scenario in real time, with processes and UDP sockets",
             f"{JUDGED} or late ticks, 4 a process failed",
         ),

@@ -21,13 +21,10 @@ from typing import Any, Final, NamedTuple
 from simharness.cli import formatting
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.sweep_reproduction import reproduce, write_scenario
-from simharness.search.coverage.counters import ignored_counts
+from simharness.search.coverage.counters import ignored_counts, ignored_lines
 from simharness.search.coverage.goals import GoalKind
 from simharness.search.coverage.vacuity import missed_program_goals, why_inconclusive
 from simharness.search.determinism.process_comparison import Comparison
-from simharness.search.program_report import ignored_lines
-from simharness.search.result_record import FILES_UNSEEN
-from simharness.simulator.process_formats.program_events import PROGRAM_FILES_UNSEEN
 from simharness.support.safe_repr import printable
 from simharness.support.units import U63_MAX
 from simharness.sweep.target import SweepRow, SweepTarget, Totals, describe
@@ -143,7 +140,7 @@ def print_summary(args: argparse.Namespace, target: SweepTarget, summary: Summar
     elif summary.worst_failure is None and totals.undecided is not None:
         row = totals.undecided
         _print_field("undecided", f"{run_name(row)} is the first with an Inconclusive verdict, so the exit code is 3")
-        for kind in dict.fromkeys(goal.subject for goal in totals.goals if goal.kind is GoalKind.REASON):
+        for kind in dict.fromkeys(goal.subject for goal in totals.goals if goal.kind == GoalKind.REASON):
             _print_field("reason", f"{kind}: {why_inconclusive(totals.goals, kind)}")
         file = target.file_of(row)
         if file is not None:
@@ -167,8 +164,6 @@ def _print_coverage(args: argparse.Namespace, target: SweepTarget, summary: Summ
         for line in missed_program_goals(totals.goals):
             _print_field("warning", line)
     all_counters = sum(totals.counters.values(), Counter[str]())
-    if all_counters[f"event:{PROGRAM_FILES_UNSEEN}"]:
-        _print_field("warning", FILES_UNSEEN)
     for line in ignored_lines(ignored_counts(all_counters)):
         _print_field("ignored", line)
 

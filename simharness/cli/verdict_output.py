@@ -14,19 +14,19 @@ from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from simharness.cli.formatting import LABEL_WIDTH, coloured, count, exact_seconds
+from simharness.processes.report.program_report import IGNORED_KINDS, ignored_errors, program_report
+from simharness.processes.report.unexplained_errors import citing_unexplained, mark_explained
+from simharness.processes.shared.service_events import STATE_COMPARED, TEST_BEGAN
 from simharness.report.story.short_text import without_library_frames
-from simharness.search.program_report import IGNORED_KINDS, ignored_errors, ignored_lines, program_report
-from simharness.search.unexplained_errors import citing_unexplained, mark_explained
+from simharness.search.coverage.counters import ignored_lines
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.checks.claims import RULES_HOLD, default_claim, explanation_of, steps_of, suggests_hang
 from simharness.simulator.checks.histories.proof import Proof, proof_of
 from simharness.simulator.checks.typo_hint import bounded_kind, recordable_event_kinds, remark
 from simharness.simulator.engine.records import OPERATION
+from simharness.simulator.hosts.external import PROGRAM_FAILED, WORKLOAD_FAILED
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.plugins.registry import Kinds
-from simharness.simulator.process_formats.consistency import STATE_COMPARED
-from simharness.simulator.process_formats.program_events import PROGRAM_FAILED
-from simharness.simulator.process_formats.service_test import TEST_BEGAN, WORKLOAD_FAILED
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.checks import Event, Trace
 from simharness.simulator.scenario_files.resolved import read_resolved

@@ -66,7 +66,7 @@ def _build(setup: SetupCommand, start_command: StartCommand, out_fd: int) -> Nod
     kind = Kinds().get(peer_declaration(setup).kind)
     assert kind is not None, "the coordinator has checked the kinds"
     assert kind.live_process is not None, "the coordinator has checked that it runs live"
-    peer: type[PeerProcess] = load_reference(kind.live_process)
+    peer: type[PeerProcess] = load_reference(kind.live_process) if kind.live_process else PeerProcess
     return peer(setup, start_command, out_fd, kind)
 
 

@@ -24,8 +24,8 @@ from simharness.search.judge_run import ExampleResult, judge_example, run_exampl
 from simharness.search.scenario_header import UNDECIDED_REPLAY, Header, header_of
 from simharness.search.session_options import with_session_options
 from simharness.simulator.checks.claims import default_claim
+from simharness.simulator.plugins.external_peers import changed_inputs
 from simharness.simulator.plugins.overrides import option_warnings
-from simharness.simulator.scenario_files.env_files import env_file_notes
 from simharness.simulator.scenario_files.loader import load
 from simharness.simulator.scenario_files.requirements import unmet_requirements
 from simharness.stateful.machine import SimulationMachine
@@ -73,7 +73,7 @@ class ScenarioItem(pytest.Item):
         # Warnings about command-line options are printed once, in the session summary.
         session_warnings = session.options.overrides.warnings()
         file_warnings = [line for line in option_warnings(scenario) if line not in session_warnings]
-        for note in (*env_file_notes(scenario), *file_warnings):
+        for note in (*changed_inputs(scenario), *file_warnings):
             self.warn(pytest.PytestWarning(note))
         example = run_example(scenario, session.kinds)
         reports = Reports(session)

@@ -18,7 +18,7 @@ from simharness.pytest_plugin.collect import ScenarioFailed
 from simharness.search import session_options
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.simulator.engine.records import EventRecord
-from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
+from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
 from simharness.simulator.run import Run, simulate
 from simharness.stateful.steps.rules_hold import RulesHold
 from simharness.support.run_context.debugging import DebuggerQuit, Debugging, ErrorStop, NoTerminal, debugging

@@ -71,7 +71,9 @@ class JsonReport:
             sys.stderr.write(f"\nERROR: {error}\n")
 
     def _write(self, records: Sequence[ResultRecord], exit_status: int | None) -> None:
-        searches = sorted(records, key=attrgetter("test"))
+        searches = msgspec.to_builtins(sorted(records, key=attrgetter("test")))
+        for search in searches:
+            del search["list_summary"]
         try:
             write_file(
                 self._path, _encode({"format": _FORMAT_VERSION, "exit_status": exit_status, "searches": searches})

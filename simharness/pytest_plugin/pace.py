@@ -3,7 +3,6 @@
 from collections import deque
 from typing import Final, NamedTuple
 
-from simharness.search.coverage.fault_list import EntryStatus, FaultList
 from simharness.search.result import SearchResult
 from simharness.support.child_process import real_seconds
 
@@ -54,24 +53,17 @@ class Pace:
             search_s = self._deadline_s - now_s
         elif max_examples is not None:
             search_s = (max_examples - examples) * example_s
-        list_s = _examples_to_finish(stats.fault_list) * example_s
+        position = stats.list_progress()
+        list_s = position.examples_left * example_s if position else 0
 
-        has_trials = stats.fault_list.consistency is not None
-        if search_s is None or (has_trials and list_s < search_s):  # the search ends with its list
+        if search_s is None or (
+            position and position.ends_search and list_s < search_s
+        ):  # the search ends with its list
             return f"about {_format_duration(list_s)} left" if list_s else ""
         text = f"about {_format_duration(search_s)} left"
         if list_s:
             text += f", about {_format_duration(list_s)} for the list"
         return text
-
-
-def _examples_to_finish(fault_list: FaultList) -> float:
-    if trial_list := fault_list.consistency:
-        return len(trial_list.trials) - len(trial_list.examples) - len(trial_list.rejected)
-    pending = fault_list.count(EntryStatus.PENDING)
-    done = len(fault_list.entries) - pending
-    # Some examples serve other purposes, and an example with stalls tries several entries.
-    return pending * fault_list.examples / done if done else pending
 
 
 def _format_duration(seconds: float) -> str:

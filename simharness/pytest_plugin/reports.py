@@ -10,6 +10,7 @@ import os
 import shutil
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, Self
 
 from _pytest._code.code import ReprEntryNative, ReprExceptionInfo, ReprFileLocation, ReprTraceback
@@ -18,22 +19,20 @@ from simharness.report import artefacts
 from simharness.report.report_text import brief_report, full_report
 from simharness.report.story.failure_history import History
 from simharness.report.story.short_text import COLUMNS, cut
-from simharness.search.coverage.fault_coverage import counted
 from simharness.search.failure_paths import REPORT, VIEW, folder
 from simharness.search.failures import Failure
-from simharness.search.findings.finding import Finding
 from simharness.search.replay_commands import replay_lines
+from simharness.search.result import SavedReport
 from simharness.search.session_options import Session
 from simharness.simulator.bundle.files import write_file
 from simharness.support.errors import OutsideError, RefusedError
-from simharness.support.safe_repr import without_controls
+from simharness.support.safe_repr import counted, without_controls
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 SMALLER_FILE: Final = "smaller.toml"
 """The file in a failure's folder that holds the best result of an unfinished shrink."""
-_MAX_TRIAL_REPORTS: Final = 3
 _KEPT: Final = "kept: {0}/. Its page shows the earlier run; `simharness view {0}/scenario.toml` shows this one"
 
 
@@ -65,8 +64,10 @@ def format_reports(reports: Sequence[Report], session: Session, *, is_full: bool
     Failures are grouped by signature, which says what failed but not which faults triggered it.
     Unless `is_full` is set, only the first report of each group is included.
     """
-    if any(_finding_of(report.failure, session) for report in reports):
-        return _format_findings(reports, session, is_full=is_full)
+    saved = [_as_saved(report, session, is_full=is_full) for report in reports]
+    own_text = session.stats(reports[0].failure.property_name).format_failures(saved, session.options, is_full=is_full)
+    if own_text is not None:
+        return own_text
     if len(reports) == 1:
         return reports[0].text(session, is_full=is_full)
 
@@ -80,6 +81,12 @@ def format_reports(reports: Sequence[Report], session: Session, *, is_full: bool
         index.append(f"  {number}. {group[0].failure.signature}")
         index += _describe_triggers([report.failure for report in group], session)
     return "\n\n".join((*texts, without_controls("\n".join(index))))
+
+
+def _as_saved(report: Report, session: Session, *, is_full: bool) -> SavedReport:
+    is_written = artefacts.is_written(report.failure, session)
+    location = f"{folder(report.failure, session)}/{REPORT}" if is_written else report.files
+    return SavedReport(report.failure, partial(report.text, session, is_full=is_full), location)
 
 
 def _group_by_signature(reports: Sequence[Report]) -> list[list[Report]]:
@@ -101,60 +108,6 @@ def _describe_triggers(failures: Sequence[Failure], session: Session) -> list[st
         if messages_differ:
             lines.append(cut(f"       {failure.headline}", COLUMNS))
         lines.append(f"       {folder(failure, session)}/")
-    return lines
-
-
-def _finding_of(failure: Failure, session: Session) -> Finding | None:
-    """Return the finding of a failure, or None if the failure is not from a consistency check."""
-    results = [result for result in session.results() if result.name == failure.property_name]
-    return results[-1].findings.get(failure.discovery.number) if results else None
-
-
-def _format_findings(reports: Sequence[Report], session: Session, *, is_full: bool) -> str:
-    """Format the findings of a consistency check. The last lines list them all, one line each."""
-    texts = []
-    not_printed = []
-    index = [f"{counted(len(reports), 'finding')}:"]
-    for number, report in enumerate(reports, 1):
-        finding = _finding_of(report.failure, session)
-        if is_full or number <= _MAX_TRIAL_REPORTS:
-            other_trials = _describe_other_trials(finding, is_full=is_full) if finding else []
-            texts.append("\n".join([report.text(session, is_full=is_full), *other_trials]))
-        elif artefacts.is_written(report.failure, session):
-            not_printed.append(f"{number:>3}. {folder(report.failure, session)}/{REPORT}")
-        else:
-            not_printed.append(f"{number:>3}. {report.files}")
-        summary = _summarise_finding(finding) if finding else report.failure.signature
-        index.append(cut(f"{number:>3}. {summary}", COLUMNS))
-    if not_printed:
-        texts.append("\n".join(["The other reports, which `pytest -v` also prints:", *not_printed]))
-    ending = index if len(reports) > 1 else []
-    if not session.options.accept:
-        ending.append("To keep a finding without failing the test, run `pytest --sim-accept`.")
-    return without_controls("\n\n".join((*texts, "\n".join(ending))).rstrip())
-
-
-def _summarise_finding(finding: Finding) -> str:
-    """Return one line. It names the requests, because several findings may have the same title."""
-    requests = cut(finding.first.differences[0].requests, COLUMNS // 2)
-    ending = f": {requests} ({counted(finding.trials, 'trial')})"
-    return cut(finding.cause.title, COLUMNS - len("100. ") - len(ending)) + ending
-
-
-def _describe_other_trials(finding: Finding, *, is_full: bool) -> list[str]:
-    """Say what the other trials of a finding add to its report, so that a second bug among them stays visible."""
-    if finding.trials == 1:
-        return []
-    lines = [f"same cause: {finding.extent}"]
-    others = [difference for difference in finding.differences if difference not in finding.first.differences]
-    if is_full:
-        return lines + [f"  {difference}" for difference in others]
-    first_requests = finding.first.differences[0].requests
-    if requests := dict.fromkeys(other.requests for other in others if other.requests != first_requests):
-        lines.append(cut(f"  also in: {', '.join(requests)}", 2 * COLUMNS))
-    shown_subjects = [difference.subject for difference in finding.first.differences]
-    if subjects := dict.fromkeys(other.subject for other in others if other.subject not in shown_subjects):
-        lines.append(cut(f"  also wrong: {', '.join(subjects)}", 2 * COLUMNS))
     return lines
 
 

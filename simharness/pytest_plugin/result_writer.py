@@ -13,16 +13,15 @@ A file that cannot be written (`RefusedError`) only adds a note. It never change
 import pytest
 
 from simharness.pytest_plugin.reports import SMALLER_FILE, Report, Reports, as_longrepr, format_reports
-from simharness.pytest_plugin.simulate import SimulatedItem
 from simharness.report import artefacts
 from simharness.search import session_options
 from simharness.search.distinct_failures import is_expected
 from simharness.search.failure_paths import folder
 from simharness.search.failures import Failure, PropertyFailedError
+from simharness.search.record_builder import record_of
 from simharness.search.result import SearchResult
-from simharness.search.result_record import ResultRecord, record_of
+from simharness.search.result_record import ResultRecord
 from simharness.search.session_options import Session
-from simharness.simulator.scenario.scenario import trial_of
 from simharness.support.errors import RefusedError
 from simharness.support.interrupts import is_interrupt
 
@@ -82,8 +81,8 @@ class ResultWriter:
         """Save the failures of one search, and return those that belong in the test's failure text.
 
         The failure that the test raised always belongs there. So does every other unexpected failure
-        if the search can find several: under `--sim-keep-going`, with a list of faults to try, or in
-        `check_consistency()`. The remaining failures are mentioned in extra sections of `report`.
+        if the search can find several: under `--sim-keep-going`, or with a list of cases to try.
+        The remaining failures are mentioned in extra sections of `report`.
         """
         failures = result.ranked_failures()
         if error is not None and is_interrupt(error):
@@ -94,9 +93,7 @@ class ResultWriter:
             return []
 
         raised = error.failure if isinstance(error, PropertyFailedError) else None
-        # Replayed known failures have no fault list, so only their scenarios reveal a consistency check.
-        is_consistency_check = any(trial_of(failure.scenario) for failure in failures)
-        shows_all = self._session.options.keep_going or bool(result.fault_list.examples) or is_consistency_check
+        shows_all = self._session.options.keep_going or result.reports_all_failures
         to_show = []
         for failure in failures:
             saved = self._reports.save(failure)
@@ -123,13 +120,10 @@ class ResultWriter:
             record = record_of(result, self._session)
             if parameters is not None:
                 record.name += f"[{parameters.id}]"
-            record.existing_test = isinstance(self._item, SimulatedItem)
-            fault_list = result.fault_list
-            if fault_list.entries or fault_list.consistency or (fault_list.examples and result.hits.by_kind):
-                try:
-                    record.page = artefacts.write_search_page(record, result, self._session)
-                except RefusedError as error:
-                    record.warnings.append(artefacts.not_written(error))
+            try:
+                record.page = artefacts.write_search_page(record, result, self._session)
+            except RefusedError as error:
+                record.warnings.append(artefacts.not_written(error))
             records.append(record)
         return records
 

@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Final
 
 import pytest
+from msgspec.structs import replace
 
 from simharness.pytest_plugin import session_state
-from simharness.pytest_plugin.inner_options import inner_arguments
 from simharness.search.cluster import Cluster
 from simharness.search.options import PROFILES, ROOT, Options
 from simharness.search.session_options import Session
@@ -42,8 +42,6 @@ def read_options(config: pytest.Config) -> Options:
         raise pytest.UsageError(describe_override_error(error)) from None
     if option("--sim-seconds") and option("--sim-examples"):
         raise pytest.UsageError("--sim-seconds: cannot be combined with --sim-examples; give one of them")
-    if option("--sim-stall-ms") and not option("--simulate"):
-        raise pytest.UsageError("--sim-stall-ms: applies only to --simulate; add that")
 
     seed = config.getoption("hypothesis_seed", None)
     if str(seed).lstrip("-").isdigit():
@@ -58,10 +56,9 @@ def read_options(config: pytest.Config) -> Options:
     if shrink_seconds is None:
         shrink_seconds = session_state.SHRINK_SECONDS
         large_shrink_seconds = session_state.LARGE_SHRINK_SECONDS
-    accept = bool(option("--sim-accept"))  # the file should get all findings, not only the first
     stops_at_first_failure = config.getoption("maxfail", 0) == 1
     xdist_workers = getattr(config, "workerinput", {}).get("workercount", 1)
-    return Options(
+    options = Options(
         profile=PROFILES[profile_name or "dev"],
         has_profile=profile_name is not None,
         seconds=option("--sim-seconds"),
@@ -71,9 +68,8 @@ def read_options(config: pytest.Config) -> Options:
         jobs=option("--sim-jobs") or max(1, available_cores() // xdist_workers),
         twice=bool(option("--sim-check-determinism")),
         no_snapshots=bool(option("--sim-no-snapshots")) or are_snapshots_disabled(),
-        all_faults=bool(option("--sim-all-faults")) or accept,
-        keep_going=bool(option("--sim-keep-going")) or accept,
-        accept=accept,
+        all_faults=bool(option("--sim-all-faults")),
+        keep_going=bool(option("--sim-keep-going")),
         examples_after_failure=0 if stops_at_first_failure else _EXAMPLES_AFTER_FAILURE,
         fail_unreached=bool(option("--sim-fail-unreached")),
         overrides=overrides,
@@ -81,11 +77,11 @@ def read_options(config: pytest.Config) -> Options:
         random_seed=session_state.seed(config),
         repeats_resumed=bool(option("--sim-resume")),
         hypothesis_profile=config.getoption("hypothesis_profile", None) or "",
-        simulate=_simulate_arguments(config),
         is_watched=WATCH_VARIABLE in os.environ,
         artefacts=option("--sim-artefacts") or ROOT,
         directory=str(config.invocation_params.dir),
     )
+    return replace(options, **config.stash.get(session_state.OPTION_CHANGES, {}))
 
 
 def connect_cluster(config: pytest.Config, session: Session) -> Cluster | None:
@@ -107,16 +103,6 @@ def connect_cluster(config: pytest.Config, session: Session) -> Cluster | None:
         raise pytest.UsageError(str(error)) from None
     config.add_cleanup(cluster.close)
     return cluster
-
-
-def _simulate_arguments(config: pytest.Config) -> tuple[str, ...]:
-    """Return the arguments needed to repeat a `--simulate` session. Other sessions need none."""
-    if not session_state.option(config, "--simulate"):
-        return ()
-    arguments = ["--simulate"]
-    if stall_ms := session_state.option(config, "--sim-stall-ms"):
-        arguments.append(f"--sim-stall-ms={stall_ms}")
-    return (*arguments, *inner_arguments(config))
 
 
 def describe_override_error(error: RefusedError) -> str:

@@ -5,14 +5,18 @@ simharness. That is why results are handled here as plain data, typed `Any`. Res
 attributes of test reports because pytest-xdist sends those from its workers to the controller.
 """
 
+import os
 import secrets
 from argparse import ArgumentTypeError
 from collections.abc import Iterable, Sequence
 from functools import partial
-from types import FunctionType
+from importlib import import_module
+from types import ModuleType
 from typing import Any, Final
 
 import pytest
+
+from simharness.support import own_package
 
 _SEED_KEY: Final = pytest.StashKey[int]()
 SENT_SEED: Final = "simharness_seed"
@@ -23,10 +27,13 @@ RECORDS_ATTRIBUTE: Final = "_simharness"
 WITHDRAWN_ATTRIBUTE: Final = "_simharness_refused"
 """The test report attribute that withdraws earlier Passes. It maps test ids to reasons."""
 
-ENV_INI: Final = "simharness_env"
-"""The ini option that lists the environment variables of a test under `--simulate`."""
-SERVICES_INI: Final = "simharness_services"
-"""The ini option that lists the servers to start under `--simulate`."""
+
+CHECKS_BYTECODE: Final = pytest.StashKey[bool]()
+"""An extension sets this to False in the stash of the configuration, if it detects stale bytecode itself."""
+IS_SEARCH: Final = pytest.StashKey[bool]()
+"""An extension sets this in the stash of each test that runs a search, so that the test is reported like a property."""
+OPTION_CHANGES: Final = pytest.StashKey[dict[str, Any]]()
+"""An extension sets this in the stash of the configuration: the fields of `Options` that its own options decide."""
 
 ERASE_BELOW: Final = "\x1b[J"
 """Erases the terminal from the cursor down, where pytest-xdist workers draw their status line."""
@@ -37,7 +44,8 @@ LARGE_SHRINK_SECONDS: Final = 600
 _MAX_DIGITS: Final = 12
 
 
-def _parse_count(text: str, minimum: int = 1) -> int:
+def parse_count(text: str, minimum: int = 1) -> int:
+    """Convert the value of an option, or raise `ArgumentTypeError`."""
     if text.isdecimal() and len(text) > _MAX_DIGITS:
         raise ArgumentTypeError(f"has more than {_MAX_DIGITS} digits; give a smaller number")
     if not (text.isdecimal() and int(text) >= minimum):
@@ -46,23 +54,20 @@ def _parse_count(text: str, minimum: int = 1) -> int:
 
 
 OPTIONS: Final[dict[str, dict[str, Any]]] = {
-    "--simulate": {"action": "store_true", "help": "run the selected tests in the simulator, under many schedules"},
-    "--sim-stall-ms": {"metavar": "N", "type": _parse_count, "help": "maximum stall under --simulate (default: 20)"},
     "--sim-profile": {"metavar": "NAME", "help": "search size: fix, dev, ci or nightly (default: dev)"},
-    "--sim-seconds": {"metavar": "N", "type": _parse_count, "help": "search each property for N seconds of wall time"},
-    "--sim-examples": {"metavar": "N", "type": _parse_count, "help": "run N examples of each property"},
+    "--sim-seconds": {"metavar": "N", "type": parse_count, "help": "search each property for N seconds of wall time"},
+    "--sim-examples": {"metavar": "N", "type": parse_count, "help": "run N examples of each property"},
     "--sim-all-faults": {"action": "store_true", "help": "run a service test until every single fault has been tried"},
     "--sim-resume": {"action": "store_true", "help": "with --hypothesis-seed: resume a list where that search did"},
     "--sim-keep-going": {"action": "store_true", "help": "continue after a failure, and report each distinct one"},
-    "--sim-accept": {"action": "store_true", "help": "run all trials, and add each finding to the accepted findings"},
     "--sim-shrink-seconds": {
         "metavar": "N",
-        "type": partial(_parse_count, minimum=0),
+        "type": partial(parse_count, minimum=0),
         "help": f"wall time to shrink, or 0 (default: {SHRINK_SECONDS}; up to {LARGE_SHRINK_SECONDS} for servers)",
     },
     "--sim-jobs": {
         "metavar": "N",
-        "type": _parse_count,
+        "type": parse_count,
         "help": "run a service test in up to N processes (default: one per core)",
     },
     "--sim-dask": {
@@ -85,6 +90,17 @@ OPTIONS: Final[dict[str, dict[str, Any]]] = {
 """The command-line options, each with its keyword arguments for `addoption`."""
 
 
+def extension_plugins() -> list[ModuleType]:
+    """Return the pytest plugins of the packages that extend the core. Each has `OPTIONS`, and is quick to import."""
+    names = [name for name in own_package.extensions() if os.path.isdir(f"{own_package.PACKAGE}{name}/pytest_plugin")]  # noqa: PTH112  # a string
+    return [import_module(f"simharness.{name}.pytest_plugin.plugin") for name in names]
+
+
+def all_options() -> dict[str, dict[str, Any]]:
+    """Return the options of the extensions, and `OPTIONS`."""
+    return {name: settings for plugin in extension_plugins() for name, settings in plugin.OPTIONS.items()} | OPTIONS
+
+
 def add_options(parser: pytest.Parser, args: Sequence[str]) -> None:
     """Add the command-line options, except those whose name the project or another plugin already uses."""
     # pytest 8 notices a clash between groups only when it parses, so we look for clashes ourselves.
@@ -94,7 +110,7 @@ def add_options(parser: pytest.Parser, args: Sequence[str]) -> None:
     if not any(word.partition("=")[0] in ("--bug", "--help", "-h") for word in args):
         taken.add("--bug")
     group = parser.getgroup("simharness", "deterministic simulation")
-    for name, settings in OPTIONS.items():
+    for name, settings in all_options().items():
         if name not in taken:
             group.addoption(name, dest=_destination(name), **settings)
 
@@ -117,16 +133,6 @@ def seed(config: pytest.Config) -> int:
     return config.stash[_SEED_KEY]
 
 
-def service_test_of(obj: object) -> Any:
-    """Return the `ServiceTest` of a function with `@sim.test`; None for anything else that a module holds."""
-    return obj.__dict__.get("service_test") if type(obj) is FunctionType else None
-
-
-def is_service_test(item: pytest.Item) -> bool:
-    """Return whether a collected test is a function with `@sim.test`."""
-    return service_test_of(getattr(item, "function", None)) is not None
-
-
 def skip_longrepr(item: pytest.Item, reason: str) -> tuple[str, int, str]:
     """Return the `longrepr` of a skipped test as pytest expects it: path, line number and reason."""
     _, zero_based_line, _ = item.location
@@ -142,7 +148,7 @@ def all_records(terminalreporter: Any) -> list[Any]:
 def records_in(reports: Iterable[pytest.TestReport]) -> list[Any]:
     """Return the search records in `reports`, with each withdrawn Pass turned into Inconclusive.
 
-    `teardown_checks.py` withdraws a Pass when a fixture is torn down, which may be many tests later.
+    An extension may withdraw a Pass when a fixture is torn down, which may be many tests later.
     """
     records: list[Any] = []
     withdrawn: dict[str, str] = {}

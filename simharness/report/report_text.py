@@ -23,15 +23,16 @@ from simharness.report.story.failure_history import (
     section_lines,
 )
 from simharness.report.story.short_text import COLUMNS, clipped, cut, height, short_tracebacks, without_library_frames
-from simharness.report.story.trial_report import TrialReport
 from simharness.search.example.step import CHECK, TEARDOWN
 from simharness.search.failure_text import brief_ending, describe, explanation
 from simharness.search.failures import Failure
-from simharness.search.findings.diagnosis import cause_of
-from simharness.search.findings.trial_log import TrialLog
 from simharness.search.session_options import Session
+from simharness.services.consistency.findings.diagnosis import cause_of
+from simharness.services.consistency.findings.trial_failure import TrialFailure
+from simharness.services.consistency.findings.trial_log import TrialLog
+from simharness.services.consistency.findings.trial_report import TrialReport
+from simharness.services.shared.service_table import trial_of
 from simharness.simulator.checks.claims import RULES_HOLD
-from simharness.simulator.scenario.scenario import trial_of
 from simharness.support.safe_repr import without_controls
 
 ROWS: Final = 32
@@ -126,6 +127,8 @@ def _brief_history(history: History) -> list[str]:
 
 def _trial(failure: Failure, history: History | None) -> TrialReport | None:
     """Return the trial's report if the failure is a trial. Without a history, it lists no SQL statements."""
+    if not isinstance(failure, TrialFailure):
+        return None
     if history is not None and history.trial is not None:
         return history.trial._replace(cause=failure.cause or history.trial.cause)
     trial = trial_of(failure.scenario)

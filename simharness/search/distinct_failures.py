@@ -3,20 +3,16 @@
 A search can see many failing examples, for instance with `--sim-keep-going` or an `xfail` marker.
 Most repeat the same bug, so `Judge` reports only those that are distinct. It compares their
 signatures (what failed, without times or drawn values) and their sites (the requests or lines of
-code at which faults were injected). The trials of a consistency check are grouped by cause instead.
+code at which faults were injected). A kind of test can group its failures differently, with a
+subclass in `Searchable.distinct_failures`.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
-
-from msgspec.structs import replace
 
 from simharness.search.failure_text import failure_error
 from simharness.search.failures import Failure
-from simharness.search.findings.diagnosis import diagnose
-from simharness.search.findings.finding import Finding
 from simharness.search.session_options import Session
-from simharness.simulator.process_formats.consistency import Difference
 
 
 def is_expected(failure: Failure, session: Session) -> bool:
@@ -61,8 +57,6 @@ class DistinctFailures:
 
     def repeated_by(self, failure: Failure) -> Failure | None:
         """Return the earlier failure that `failure` duplicates, or None if it is distinct."""
-        if failure.differences:
-            return self._earlier_finding(failure)
         for earlier in self.with_signature_of(failure):
             # One `assert` can fail with several messages, and a marker may expect only one of them.
             if not self._are_equally_expected(earlier, failure):
@@ -75,36 +69,17 @@ class DistinctFailures:
                 return earlier
         return None
 
-    def with_cause(self, failure: Failure) -> Failure:
-        """Diagnose a failed consistency trial, unless all its differences are known. Other failures stay as they are."""
-        if all(self._earlier_with(difference, failure) for difference in failure.differences):
-            return failure
-        return replace(failure, cause=diagnose(failure, self.session.kinds))
+    def examined(self, failure: Failure) -> Failure:
+        """Add to a new failure what `repeated_by` needs to know. By default that is nothing."""
+        return failure
 
-    def count_trial(self, trial: Failure, number: int) -> None:
-        """Add a result of `with_cause` to the finding of a distinct failure. Other failures have no finding."""
-        if trial.differences:
-            self._findings.setdefault(number, Finding(trial)).add(trial)
+    def count(self, failure: Failure, number: int) -> bool:
+        """Count an examined failure as an occurrence of a distinct failure. Return whether a fix of that one may miss it."""
+        del failure, number
+        return False
 
-    @property
-    def _findings(self) -> dict[int, Finding]:
-        return self.session.stats(self.name).findings
-
-    def _earlier_with(self, difference: Difference, failure: Failure) -> Failure | None:
-        return self._first_earlier(failure, lambda finding: difference in finding.differences)
-
-    def _earlier_finding(self, failure: Failure) -> Failure | None:
-        if failure.cause is None:  # it has only known differences
-            return self._earlier_with(failure.differences[0], failure)
-        return self._first_earlier(failure, lambda finding: finding.has_cause_of(failure))
-
-    def _first_earlier(self, failure: Failure, fits: Callable[[Finding], bool]) -> Failure | None:
-        for earlier in self._found_before(failure):
-            finding = self._findings.get(earlier.discovery.number)
-            # An `xfail` marker may expect only one of the trials with a cause.
-            if finding and fits(finding) and self._are_equally_expected(earlier, failure):
-                return earlier
-        return None
+    def forget_occurrences(self, number: int) -> None:
+        """Undo `count`."""
 
     def _are_equally_expected(self, one: Failure, other: Failure) -> bool:
         return is_expected(one, self.session) == is_expected(other, self.session)

@@ -35,7 +35,6 @@ from simharness.search.faults.allowed import Faults
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.milder_faults import milder_faults, narrower_faults, smaller_values
 from simharness.search.faults.state import FaultState
-from simharness.search.service_rules.long_faults import timeout_ns
 from simharness.search.shrink import passes, plan_steps
 from simharness.search.shrink.origin import Candidate, Choices, Origin, Provenance
 from simharness.search.shrink.peer_renamings import peer_renamings
@@ -115,12 +114,16 @@ class DrawnOrigin(Origin):
             shrink=scenario.shrink,
         )
 
+    def duration_ns(self, base: Scenario, _triggered: Sequence[Triggered], /) -> int:
+        """Return the duration that a base needs once some faults are added. A subclass may give faults extra time."""
+        return base.duration_ns
+
     def _duration_on_base(
         self, scenario: Scenario, base: Scenario, mutations: Sequence[Mutation], triggered: Sequence[Triggered]
     ) -> int:
         """Return the duration for `_on_base`, long enough for every timed fault and assertion deadline."""
         follows_base = self.is_whole and self.quiet_from_ns is None
-        end_ns = timeout_ns(base, triggered) if follows_base else scenario.duration_ns
+        end_ns = self.duration_ns(base, triggered) if follows_base else scenario.duration_ns
         end_ns = max([end_ns, *[mutation.at_ns for mutation in mutations]])
         facts = Facts(scenario=base, end_ns=end_ns, quiet_from_ns=self.quiet_from_ns, mutations=tuple(mutations))
         return max([end_ns, *map(deadline_ns, bind_assertions(self.declared, facts))])

@@ -11,7 +11,6 @@ To add a labelled line, edit `_full_ending`, and also `brief_ending` if the shor
 
 import shlex
 from collections.abc import Sequence
-from operator import attrgetter
 from textwrap import shorten
 from typing import Final
 
@@ -26,12 +25,10 @@ from simharness.simulator.checks.claims import (
 )
 from simharness.simulator.hosts.kind import PeerFacts
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.process_formats.service_test import DEFAULT_STALL_MS
-from simharness.simulator.scenario.mutations import Stall, as_table
+from simharness.simulator.scenario.mutations import as_table
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario, mutation_counts
 from simharness.simulator.scenario_files.kind_config import resolve_config
 from simharness.support.safe_repr import file_and_line, responsible_frame, without_controls
-from simharness.support.units import NS_PER_MS
 
 _MAX_ERROR_LINES: Final = 16
 _MAX_STEPS: Final = 30
@@ -42,9 +39,6 @@ _SHOWN_LINK_SETTINGS: Final = ("latency_ns", "jitter_stddev_ns", "loss_prob_ppm"
 _CAN_SHRINK_MORE: Final = "note:     shrinking stopped early. To continue: simharness shrink {}"
 _SHRINK_SECONDS: Final = (
     "          Only pytest shrinks drawn values too. To give it more time, {}pass --sim-shrink-seconds={}"
-)
-_MISSING_IN_PEER: Final = (
-    "note:     if it needs a server on localhost or a variable, list it in `simharness_services` or `simharness_env`"
 )
 _KNOWN: Final = (
     "known:    found earlier; this is the saved example, with the current settings and fault kinds of the test.\n"
@@ -92,7 +86,7 @@ def _full_ending(failure: Failure, session: Session, *, has_page: bool) -> list[
     discovery = failure.discovery
     file = scenario_path(failure, session)
 
-    lines = _stall_notes(failure)
+    lines = [f"note:     {note}" for note in failure.notes]
     lines.append(f"scenario: {file}  ({_scenario_size(failure.scenario)}, seed {failure.scenario.seed})")
     if discovery.runtime:
         lines.append(f"runtime:  {discovery.runtime}")
@@ -112,7 +106,7 @@ def brief_ending(failure: Failure, session: Session, *, has_page: bool) -> list[
     """Return the labelled lines of the short report."""
     discovery = failure.discovery
 
-    lines = _stall_notes(failure)
+    lines = [f"note:     {note}" for note in failure.notes]
     if discovery.known_from:
         lines.append(f"known:    found earlier. To forget it, remove {discovery.known_from}")
     if discovery.can_shrink_more:
@@ -142,22 +136,6 @@ def _warning_lines(failure: Failure) -> list[str]:
         return []
     first, *rest = failure.differs
     return [f"warning:  {first}", *(f"          {line}" for line in rest)]
-
-
-def _stall_notes(failure: Failure) -> list[str]:
-    """Return notes if a test under `--simulate` fails without a stall, or needs a longer stall than the default."""
-    scenario = failure.scenario
-    if scenario.test is None or scenario.test.pytest is None or not failure.shown_by_file:
-        return []
-    faults = [*scenario.mutations, *(fault.mutation for fault in scenario.triggered)]
-    longest = max((fault for fault in faults if isinstance(fault, Stall)), key=attrgetter("delay_ns"), default=None)
-    if longest is None:
-        return ["note:     the test fails without any stall", _MISSING_IN_PEER]
-    pause_ms = (longest.delay_ns + NS_PER_MS - 1) // NS_PER_MS  # rounded up
-    if pause_ms <= DEFAULT_STALL_MS:
-        return []
-    length = f"{pause_ms} ms" if longest.line else f"up to {pause_ms} ms"
-    return [f"note:     the failure needs a pause of {length}"]
 
 
 def _how_to_shrink_more(file: str, session: Session) -> list[str]:

@@ -30,7 +30,7 @@ from simharness.search.coverage.vacuity import goals_of_run
 from simharness.search.failures import ENGINE_ABORT, NONDETERMINISM, SNAPSHOT_DIFFERS, Failure
 from simharness.search.faults.effects import Effects
 from simharness.search.shrink.signature import abort_label
-from simharness.search.verdict_failure import failure_from_verdicts
+from simharness.search.verdict_failure import failure_from_verdicts, refined_by_plugins
 from simharness.simulator.bundle.diff import first_divergence
 from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.engine.execution import BUDGET_RULES, DEFAULT_LIMITS, Limits
@@ -242,7 +242,7 @@ def rerun_and_diff(run: Run, kinds: KindRegistry) -> str | None:
 
 def divergence_failure(scenario: Scenario, evidence: tuple[str, ...], *, test_id: str) -> Failure:
     """Return the failure of a scenario whose runs differ."""
-    return Failure(
+    failure = Failure(
         kind=NONDETERMINISM,
         headline=f"two runs of one scenario differ in {scenario.name}",
         evidence=evidence,
@@ -250,11 +250,12 @@ def divergence_failure(scenario: Scenario, evidence: tuple[str, ...], *, test_id
         scenario=scenario,
         test_id=test_id,
     )
+    return refined_by_plugins(failure)
 
 
 def abort_failure(abort: EngineAbort, scenario: Scenario, *, test_id: str, limits: Limits = DEFAULT_LIMITS) -> Failure:
     """Return the failure of an aborted run."""
-    return Failure(
+    failure = Failure(
         kind=ENGINE_ABORT,
         headline=f"{abort} in {scenario.name}",
         label=abort_label(abort, scenario),
@@ -264,3 +265,4 @@ def abort_failure(abort: EngineAbort, scenario: Scenario, *, test_id: str, limit
         limits=limits if abort.rule in BUDGET_RULES else DEFAULT_LIMITS,
         test_id=test_id,
     )
+    return refined_by_plugins(failure)

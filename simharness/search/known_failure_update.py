@@ -9,18 +9,18 @@ An edit such as a new parameter or a wider range shifts those choices, and would
 """
 
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from simharness.search.draws._hypothesis import decode_choices, draw_from, draw_seeded
 from simharness.search.shrink.origin import Choices, Provenance
-from simharness.simulator.process_formats.program_events import PROGRAM_KIND
-from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.plugins.external_peers import external_kind
+from simharness.simulator.scenario.scenario import PeerDecl, Scenario
 from simharness.simulator.scenario_files.resolved import read_resolved
 from simharness.support.errors import SimharnessError
 
@@ -91,11 +91,17 @@ def read_saved(text: str) -> Scenario:
     try:
         tables = tomllib.loads(text)
         # The file was saved in brief form, which omits a default link, and may give all peers
-        # one shared `[program]` table.
+        # one shared table of their host kind.
         if "default_link" not in tables:
             text += '\n[default_link]\noccupancy = "wire"'
         saved = read_resolved(text)
     except ValueError as error:
         raise OutdatedError(str(error)) from None
-    peers = [replace(peer, kind_config=tables.get(PROGRAM_KIND, peer.kind_config)) for peer in saved.peers]
+    peers = [replace(peer, kind_config=_shared_config(tables, peer)) for peer in saved.peers]
     return replace(saved, peers=tuple(peers))
+
+
+def _shared_config(tables: Mapping[str, Any], peer: PeerDecl) -> dict[str, Any]:
+    kind = external_kind(peer.kind)
+    config: dict[str, Any] = tables.get(kind.table, peer.kind_config) if kind and kind.table else peer.kind_config
+    return config

@@ -9,23 +9,25 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Final
+from pathlib import Path
+from typing import Final, Protocol
 
 from hypothesis import Verbosity
 from hypothesis import strategies as st
 
 from simharness.search import session_options
-from simharness.search.distinct_failures import goes_on_after
+from simharness.search.distinct_failures import DistinctFailures, goes_on_after
 from simharness.search.failures import Failure
 from simharness.search.faults.allowed import ENDS, Faults
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.judge import Judge
-from simharness.search.options import DEFAULT_MAX_EXAMPLES, Options
+from simharness.search.options import DEFAULT_MAX_EXAMPLES, Options, Resumed
 from simharness.search.result import SearchResult
 from simharness.search.session_options import Session
 from simharness.search.settings import OwnSettings, SearchSettings, choose_settings
 from simharness.search.shrink.origin import Provenance
 from simharness.simulator.engine.execution import Limits
+from simharness.simulator.run import Run
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import ArgumentError
 from simharness.support.interrupts import notes_of
@@ -52,17 +54,26 @@ UpdateSaved = Callable[[Scenario, Provenance | None], Scenario]
 """Adapts a saved scenario to the current version of its test, or raises `OutdatedError`."""
 
 
-class NeedsExecutablesError(ArgumentError):
-    """A test with programs turns out to need executables, for an example or for a known failure.
+class RestartError(ArgumentError):
+    """An example or a known failure shows that the test must be simulated in another way.
 
-    The runner then starts the search again with `Searchable.with_executables`. The user sees this
-    error only if that is not possible.
+    The runner then starts the search again with `Searchable.restarted`. The user sees this error only if that is not possible.
     """
 
-    def __init__(self, where: str, reason: str) -> None:
-        super().__init__(where, "needs executables. Give one service `executable=True`")
+    def __init__(self, where: str, rule: str, reason: str) -> None:
+        super().__init__(where, rule)
         self.reason = reason
-        """What reports give as the reason for the runtime."""
+        """What reports give as the reason for the new way."""
+
+
+class HistoryStore(Protocol):
+    """Keeps `Options.history` of one test between sessions."""
+
+    def start_of(self, options: Options) -> Resumed:
+        """Return the history for the main search, whose seed is already in `options`."""
+
+    def add(self, options: Options) -> None:
+        """Save what the latest search loop has tried, even if it has failed or was interrupted."""
 
 
 class _ExampleOverran(KeyboardInterrupt):
@@ -120,22 +131,17 @@ class Budget:
         """Return whether `--sim-all-faults` is set and has nothing left to try."""
         if not self._all_faults:
             return False
-        fault_list = self._result.fault_list
-        trial_list = fault_list.consistency
-        if trial_list is not None:
-            tried_everything = trial_list.is_done
-        elif fault_list.entries:
-            tried_everything = fault_list.is_done
-        else:
+        progress = self._result.list_progress()
+        if progress is None:
             return self.examples >= self._settings.examples_without_list
         # Asking for all faults must never shorten a search, however few faults there are.
-        return tried_everything and self.examples >= self._settings.usual_examples
+        return progress.is_done and self.examples >= self._settings.usual_examples
 
     @contextmanager
     def stopping_overruns(self) -> Iterator[None]:
         """Exit the block, leaving a note in the report, if an example outlasts the grace period.
 
-        This only works for peers that run programs. Other hosts are bounded by `max_dispatches`.
+        This only works for external hosts. Other hosts are bounded by `max_dispatches`.
         """
         __tracebackhide__ = True
         try:
@@ -171,17 +177,33 @@ class Searchable(ABC):
     """The name of a property's class, used in the code snippet of a failure report."""
     runtime: str = ""
     """A line for the report, saying which runtime a service test uses and why."""
-    with_executables: Callable[[str], "Searchable"] | None = None
-    """Returns the same service test with executables in place of its programs, given the reason. None if it has no programs."""
+    restarted: Callable[[str], "Searchable"] | None = None
+    """Returns the test to search after a `RestartError`, given its reason. None if there is no other way to simulate it."""
+    variant: str = ""
+    """Keeps the known failures of this search apart from those of the same test under other options."""
+    compares_processes: bool = True
+    """Whether the search ends with an example that runs again in new processes."""
     update_saved: UpdateSaved
     """Called on a known failure's scenario before it is replayed."""
     start: Hashable | None = None
     """Identifies the start-up phase. Tests with equal values share its snapshot and determinism check."""
 
-    @property
-    def can_resume(self) -> bool:
-        """Whether its search works through a list, and orders that by `Options.history`."""
-        return False
+    def new_result(self) -> SearchResult:
+        """Return an empty result for a search."""
+        return SearchResult(self.name)
+
+    def distinct_failures(self, session: Session) -> DistinctFailures:
+        """Return the object that tells the failures of the running search apart."""
+        return DistinctFailures(session, self.name)
+
+    def history_store(self, path: Path, session: Session) -> HistoryStore | None:
+        """Return the file of a test that resumes its list in the next session. Other tests have none."""
+        del path, session
+        return None
+
+    def check_replay(self, run: Run) -> None:
+        """Raise `RestartError` if the run of a known failure shows that the test must be simulated in another way."""
+        del run
 
     @abstractmethod
     def loop(self, judge: Judge, chosen: SearchSettings, budget: Budget) -> None:
@@ -233,6 +255,7 @@ def run_examples(test: Searchable, options: Options) -> None:
     judge = Judge(
         name=test.name,
         session=session,
+        failures=test.distinct_failures(session),
         options=options,
         max_examples=settings.hypothesis.max_examples,
         shrinks=settings.shrinks,

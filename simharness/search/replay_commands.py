@@ -4,7 +4,6 @@ There are two ways to reproduce a failure: `simharness run` runs its scenario fi
 repeats the search that found it. One run cannot show a failure such as nondeterminism.
 """
 
-import ast
 import shlex
 from collections.abc import Sequence
 
@@ -21,7 +20,6 @@ from simharness.search.session_options import Session
 from simharness.search.settings import OwnSettings, with_search_seed
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
 from simharness.simulator.plugins.registry import GROUP, kinds_only_this_process_knows
-from simharness.simulator.process_formats.service_test import TEST_ARGUMENT
 
 
 def replay_lines(failure: Failure, session: Session) -> tuple[str, ...]:
@@ -30,11 +28,8 @@ def replay_lines(failure: Failure, session: Session) -> tuple[str, ...]:
         return (_run_line(failure, session),)
 
     options = _search_options(failure, session)
-    test = failure.scenario.test
-    if test is not None and test.pytest is not None:  # an existing test, run with `--simulate`
-        name = ast.literal_eval(test.arguments[TEST_ARGUMENT])
-        node_id = f"{test.pytest.file}::{name}" if name else test.pytest.file
-        return (shlex.join(("pytest", node_id, *options.simulate, *options.words())),)
+    if failure.pytest_id:
+        return (shlex.join(("pytest", failure.pytest_id, *options.plugin_words, *options.words())),)
 
     file, separator, names = failure.test_id.partition("::")
     node_id = f"{session.test_file or file}{separator}{names}"

@@ -8,7 +8,7 @@ it takes four steps:
 3. Check the coverage goals, since the examples may have tested nothing.
 4. Rerun the largest example in new processes, since a run may depend on its process.
 
-If an example or a known failure shows that a test with programs needs executables, all four steps start again.
+If an example or a known failure raises `RestartError`, all four steps start again.
 
 The result is marked as finished only at the end, so an error or interrupt cannot leave a Pass.
 
@@ -34,9 +34,10 @@ from simharness.search.example.step import is_skip
 from simharness.search.failure_text import failure_error
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.known_failures import KnownFailures
-from simharness.search.loop import NeedsExecutablesError, Searchable, run_examples
+from simharness.search.loop import RestartError, Searchable, run_examples
 from simharness.search.options import Options
-from simharness.search.result import SearchResult, SearchVerdict
+from simharness.search.result import SearchResult
+from simharness.search.result_record import SearchVerdict
 from simharness.search.session_options import Caller, Session
 from simharness.search.settings import with_search_seed
 from simharness.support.errors import UnavailableError
@@ -57,10 +58,10 @@ def search(test: Searchable) -> SearchResult:
     with handlers_interrupting(), watching_sources(), session.around_search(test) as caller:
         try:
             return _Search(test, session, caller).run()
-        except NeedsExecutablesError as error:
-            if test.with_executables is None:
+        except RestartError as error:
+            if test.restarted is None:
                 raise
-            restarted_test = test.with_executables(error.reason)
+            restarted_test = test.restarted(error.reason)
         session.discard_latest_result()
         return _Search(restarted_test, session, caller).run()
 
@@ -90,7 +91,7 @@ def search_each(tests: Iterable[Searchable]) -> None:
 
 def _would_hide(error: BaseException, failures: Collection[Failure], session: Session) -> bool:
     """Tell whether an error would skip or restart a test that has already failed, so that pytest could exit with 0."""
-    if isinstance(error, UnavailableError | NeedsExecutablesError):
+    if isinstance(error, UnavailableError | RestartError):
         # If all failures are expected, let the error through, for `--sim-no-skip` or for the restart.
         return not all(is_expected(failure, session) for failure in failures)
     return bool(failures) and is_skip(error)
@@ -105,7 +106,7 @@ class _Search:
     def __init__(self, test: Searchable, session: Session, caller: Caller | None) -> None:
         self._test = test
         self._session = session
-        self._result = session.begin_result(test.name)
+        self._result = session.begin_result(test.new_result())
         self._result.runtime = test.runtime
         self._result.named_faults = test.faults.kinds
         self._known = None if caller is None else KnownFailures(test, caller.key, session, caller.root)
@@ -130,7 +131,7 @@ class _Search:
         return self._result
 
     def _remember(self, error: Exception) -> None:
-        if self._known is None or is_interrupt(error) or isinstance(error, UnavailableError | NeedsExecutablesError):
+        if self._known is None or is_interrupt(error) or isinstance(error, UnavailableError | RestartError):
             return
         if isinstance(error, PropertyFailedError):
             self._known.remember(error.failure)
@@ -204,9 +205,8 @@ class _Search:
             with disabling_snapshots() if options.no_snapshots else nullcontext():
                 run_examples(self._test, options)
         finally:
-            fault_list = self._result.fault_list
-            if self._history_file and fault_list.examples:  # the first example does not depend on the history
-                self._history_file.add(options, fault_list.log)
+            if self._history_file:
+                self._history_file.add(options)
 
     def _check_goals(self) -> None:
         """Record what the examples have left untested, which makes the verdict Inconclusive."""

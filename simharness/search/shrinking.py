@@ -28,7 +28,9 @@ from simharness.search.shrink.shrinker import NOT_CONFIRMED, Progress, Shrinker,
 from simharness.search.verdict_failure import failure_from_verdicts
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.hosts.kind import KindRegistry
-from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND
+from simharness.simulator.plugins.external_peers import (
+    may_use_snapshots,
+)
 from simharness.simulator.run import simulate
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import InputError
@@ -119,7 +121,7 @@ def _report_shrunk(original: Failure, shrunk: Shrunk, shrinker: Shrinker, sessio
     confirmed = _confirm_failure(shrunk.scenario, original, session.kinds, limits)
     if confirmed is None:
         failure = original
-        if any(peer.kind == EXECUTABLE_KIND for peer in original.scenario.peers):
+        if may_use_snapshots(original.scenario):
             session.stats(original.property_name).notes.append(NOT_CONFIRMED)
     else:
         failure = structs.replace(confirmed, discovery=original.discovery)

@@ -1,22 +1,19 @@
 """Turn the verdicts of a run into a `Failure`, with its headline and evidence.
 
-The earliest Fail decides. Its wording depends on what has failed: a consistency check, a step of a state
-machine, a checker that explains itself, a history, a program, or any other assertion. Aborts and nondeterminism have
+The earliest Fail decides. Its wording depends on what has failed: a step of a state machine, a checker
+that explains itself, a history, an external host, or any other assertion. Plugins then refine it. Aborts and nondeterminism have
 no verdict, so `judge_run.py` builds their failures.
 """
 
 import re
-from collections.abc import Sequence
-from textwrap import shorten
-from typing import Final
+from collections.abc import Callable, Sequence
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
-from simharness.search.coverage.counters import faults_by_hand
+from simharness.search.coverage.counters import coverage_of
 from simharness.search.failures import Failure
-from simharness.search.findings.exact_differences import new_differences
-from simharness.search.program_report import failure_title, program_report, start_report
 from simharness.search.shrink.signature import failure_label
 from simharness.simulator.bundle.event_encoding import encode_line
 from simharness.simulator.checks.claims import (
@@ -25,24 +22,45 @@ from simharness.simulator.checks.claims import (
     explanation_of,
     forbids_program_failures,
     milliseconds,
-    suggests_hang,
 )
-from simharness.simulator.checks.histories.proof import proof_of
+from simharness.simulator.checks.histories.proof import Proof, proof_of
 from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.disk.interface import interrupted_call_note
 from simharness.simulator.engine.records import CALL_INTERRUPTED, EventRecord, Record
-from simharness.simulator.process_formats.consistency import INCONSISTENCY, Inconsistency
-from simharness.simulator.process_formats.program_events import PROCESS_KINDS, PROGRAM_FAILED
-from simharness.simulator.process_formats.service_test import TEST_PEER
+from simharness.simulator.hosts.external import PROGRAM_FAILED
+from simharness.simulator.plugins.external_peers import external_peers
+from simharness.simulator.plugins.hooks import Hook
 from simharness.simulator.run import in_bundle_order, numbered_events
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.raised import Raised
-from simharness.support.units import NS_PER_MS, seconds
+from simharness.support.units import seconds
 
 _MAX_EVIDENCE_LINES: Final = 6
-_MAX_TITLE_LENGTH: Final = 150
+
+
+class FailedRun(NamedTuple):
+    """A run in which an assertion has failed."""
+
+    verdict: Verdict
+    """The earliest Fail."""
+    records: Sequence[Record]
+    error: EventRecord | None
+    """The event of an external host's error, if the assertion forbids such errors."""
+    proof: Proof | None
+    """The operations that prove it, if a history is wrong."""
+
+
+FAILURE: Final[Hook[Callable[[Failure, FailedRun | None], Failure]]] = Hook("failure")
+"""Returns a failure with better wording or more evidence. It gets no run after an abort, or if two runs differ."""
+
+
+def refined_by_plugins(failure: Failure, run: FailedRun | None = None) -> Failure:
+    """Pass a new failure through the plugins of its scenario."""
+    for refine in FAILURE.of_scenario(failure.scenario):
+        failure = refine(failure, run)
+    return failure
 
 
 def failure_from_verdicts(
@@ -52,44 +70,44 @@ def failure_from_verdicts(
     verdict = _earliest_fail(verdicts, scenario)
     if verdict is None:
         return None
-    program_error = _program_error(verdict, records)
-    when = f"at {milliseconds(verdict.failed_at_ns)} in {property_name}"
+    error = _program_error(verdict, records)
+    run = FailedRun(verdict, records, error, proof_of(verdict, numbered_events(in_bundle_order(records))))
     failure = Failure(
         property_name=property_name,
         test_id=test_id,
         scenario=scenario,
-        faults_by_hand=tuple(faults_by_hand(records, scenario)),
+        faults_by_hand=tuple(coverage_of(records, scenario).by_hand),
         kind=verdict.kind,
-        label=failure_label(verdict, None if program_error is None else program_error.event),
-        headline="",  # each case below has its own
+        label=failure_label(verdict, None if error is None else error.event),
+        headline="",  # `_worded` has one for each case
     )
-    if scenario.test is not None and scenario.test.consistency is not None:
-        failure = replace(failure, differences=new_differences(scenario.test, records))
+    return refined_by_plugins(_worded(failure, run), run)
 
-    if verdict.kind == RULES_HOLD:  # the report shows the steps, but a step may have waited for a server in vain
-        events = [(record.host_id, record.event) for record in records if isinstance(record, EventRecord)]
-        evidence = tuple(start_report(events, is_hang=True))
-        return replace(failure, headline=f"{_step_message(verdict)} {when}", evidence=evidence)
-    if program_error is not None and (inconsistent := _as_inconsistency(failure, records)) is not None:
-        return inconsistent
+
+def _worded(failure: Failure, run: FailedRun) -> Failure:
+    """Give a failure its headline, its evidence and its exception."""
+    verdict, records, error, proof = run
+    when = f"at {milliseconds(verdict.failed_at_ns)} in {failure.property_name}"
+    if verdict.kind == RULES_HOLD:  # the report shows the steps
+        return replace(failure, headline=f"{_step_message(verdict)} {when}")
 
     explanation = explanation_of(verdict)
     message = f"{verdict.kind}: {explanation[0]}" if explanation else _assertion_message(verdict)
-    raised = Raised.of(AssertionError(message)) if program_error is None else _raised_in(program_error)
+    raised = Raised.of(AssertionError(message)) if error is None else raised_in(error)
     failure = replace(failure, headline=f"{message} {when}", raised=raised)
     if explanation:
         return replace(failure, evidence=tuple(explanation[1:]), is_explained=True)
 
-    context = (*_program_lines(verdict, records, scenario, program_error), *_interruption_note(records, scenario))
-    if program_error is not None:
-        failure = replace(failure, error_at=str(program_error.event.get("signature")))
-    if proof := proof_of(verdict, numbered_events(in_bundle_order(records))):
+    note = _interruption_note(records, failure.scenario)
+    if error is not None:
+        failure = replace(failure, error_at=str(error.event.get("signature")))
+    if proof:
         # The error of a workload comes at the end of its test, long after the violation.
-        suffix = f" (at {seconds(verdict.failed_at_ns)} in {property_name})" if program_error is None else ""
-        return replace(failure, headline=proof.note + suffix, evidence=(*proof.lines(), *context))
-    if program_error is not None:  # the context has its traceback
-        return replace(failure, headline=_program_headline(program_error, scenario, when), evidence=context)
-    return replace(failure, claim=claim_of(verdict), evidence=(*_evidence_lines(verdict, records), *context))
+        suffix = f" (at {seconds(verdict.failed_at_ns)} in {failure.property_name})" if error is None else ""
+        return replace(failure, headline=proof.note + suffix, evidence=(*proof.lines(), *note))
+    if error is not None:
+        return replace(failure, headline=f"{failure.error_at}: peer {error.host_id} fails {when}", evidence=tuple(note))
+    return replace(failure, claim=claim_of(verdict), evidence=(*_evidence_lines(verdict, records), *note))
 
 
 def _earliest_fail(verdicts: Sequence[Verdict], scenario: Scenario) -> Verdict | None:
@@ -117,35 +135,8 @@ def _assertion_message(verdict: Verdict) -> str:
     return f"{verdict.kind}({parameters}) is Fail"
 
 
-def _program_headline(error: EventRecord, scenario: Scenario, when: str) -> str:
-    if error.host_id == TEST_PEER and scenario.test is not None:
-        return shorten(failure_title(error.event), _MAX_TITLE_LENGTH)
-    return f"{error.event.get('signature')}: peer {error.host_id} fails {when}"
-
-
-def _as_inconsistency(failure: Failure, records: Sequence[Record]) -> Failure | None:
-    """Return the failure as the finding of a consistency check, or None if the run has no such finding.
-
-    The finding takes precedence over earlier unhandled errors, which become its evidence.
-    """
-    errors = _events_of_kind(records, PROGRAM_FAILED)
-    finding = next((error for error in errors if INCONSISTENCY in error.event), None)
-    if finding is None:
-        return None
-    inconsistency = msgspec.convert(finding.event[INCONSISTENCY], Inconsistency)
-    others = [f"{error.host_id} also failed: {error.event['signature']}" for error in errors if error is not finding]
-    return replace(
-        failure,
-        headline=inconsistency.headline,
-        label=inconsistency.signature,
-        inconsistency=inconsistency,
-        evidence=tuple(dict.fromkeys(others)),
-        raised=_raised_in(finding),
-    )
-
-
-def _raised_in(failure: EventRecord) -> Raised:
-    """Return the exception of a program. A failure without one, such as a deadlock, counts as a plain `Exception`."""
+def raised_in(failure: EventRecord) -> Raised:
+    """Return the exception of an external host. A failure without one, such as a deadlock, counts as a plain `Exception`."""
     try:
         return msgspec.convert(failure.event.get("raised"), Raised)
     except msgspec.ValidationError:
@@ -153,7 +144,7 @@ def _raised_in(failure: EventRecord) -> Raised:
 
 
 def _program_error(verdict: Verdict, records: Sequence[Record]) -> EventRecord | None:
-    """Return the event of a program's error, if the failed assertion forbids such errors."""
+    """Return the event of an external host's error, if the failed assertion forbids such errors."""
     if verdict.failing is None or not forbids_program_failures(verdict.parameters):
         return None
     number = verdict.failing.event_number
@@ -161,32 +152,17 @@ def _program_error(verdict: Verdict, records: Sequence[Record]) -> EventRecord |
     return record if isinstance(record, EventRecord) else None
 
 
-def _program_lines(
-    verdict: Verdict, records: Sequence[Record], scenario: Scenario, error: EventRecord | None
-) -> Sequence[str]:
-    """Return what the programs of the run have reported, such as their tracebacks."""
-    events = [record for record in records if isinstance(record, EventRecord)]
-    if error is not None:
-        # The run continues after the first error, and later errors mostly follow from it.
-        last_ns = error.virtual_time_ns + NS_PER_MS
-        events = [item for item in events if item.event["kind"] != PROGRAM_FAILED or item.virtual_time_ns <= last_ns]
-    return program_report(
-        ((record.host_id, record.event) for record in events),
-        with_stalls=scenario.test is None,  # the report of a test function lists stalls under `faults`
-        is_hang=suggests_hang(verdict),
-    )
-
-
 def _interruption_note(records: Sequence[Record], scenario: Scenario) -> list[str]:
     """Return a note on the first call in which a disk fault has crashed a host."""
-    programs = {peer.id for peer in scenario.peers if peer.kind in PROCESS_KINDS}
-    for record in _events_of_kind(records, CALL_INTERRUPTED):
-        if record.host_id not in programs:  # a program loses no events, so it needs no note
+    external = external_peers(scenario)
+    for record in events_of_kind(records, CALL_INTERRUPTED):
+        if record.host_id not in external:  # an external host loses no events, so it needs no note
             return [f"note: {interrupted_call_note(str(record.host_id), record.virtual_time_ns)}"]
     return []
 
 
-def _events_of_kind(records: Sequence[Record], kind: str) -> list[EventRecord]:
+def events_of_kind(records: Sequence[Record], kind: str) -> list[EventRecord]:
+    """Return the records of the events of one kind."""
     return [record for record in records if isinstance(record, EventRecord) and record.event["kind"] == kind]
 
 

@@ -24,14 +24,14 @@ from multiprocessing.connection import wait
 from pathlib import Path
 from typing import Any, Final, Generic, NamedTuple, NoReturn, Protocol, TypeVar
 
+from simharness.processes.host import measured_coverage
+from simharness.processes.shared.coverage_arc import Arc
 from simharness.search.cluster import Cluster, RemoteWorker
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.registry import KINDS, Kinds
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.child_process import real_seconds
 from simharness.support.process_state import signals_blocked
-from simharness.support.run_context import measured_coverage
-from simharness.support.run_context.coverage_arc import Arc
 from simharness.support.run_context.debugging import Debugging, current_debugging, debugging
 from simharness.support.run_context.machine_inputs import MachineInput, collecting_inputs
 from simharness.support.run_context.process_snapshots import current_use, drop_snapshots, using_snapshots

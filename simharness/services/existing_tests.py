@@ -20,6 +20,8 @@ from hypothesis import strategies as st
 from msgspec import structs
 
 from simharness.processes.executable.tracer_process import tracer
+from simharness.processes.shared.program_events import EXECUTABLE_KIND, PROGRAM_KIND, is_verdict, program_output
+from simharness.processes.shared.service_events import TEST_REJECTED, TEST_RETURNED, Rejection
 from simharness.search.draws.numbers import seeds
 from simharness.search.loop import Searchable
 from simharness.search.runner import search
@@ -29,23 +31,10 @@ from simharness.services.run_events import EventsByKind
 from simharness.services.runtime import Runtime
 from simharness.services.scenarios import peers_of_pytest, services_of
 from simharness.services.search import SearchableService
+from simharness.services.shared.service_table import TEST_ARGUMENT, PytestDecl, ServiceTestDecl
 from simharness.services.system.definitions import ServiceSystem
 from simharness.simulator.engine.records import EventRecord
-from simharness.simulator.process_formats.program_events import (
-    EXECUTABLE_KIND,
-    PROGRAM_FAILED,
-    PROGRAM_KIND,
-    is_verdict,
-    program_output,
-)
-from simharness.simulator.process_formats.service_test import (
-    TEST_ARGUMENT,
-    TEST_REJECTED,
-    TEST_RETURNED,
-    PytestDecl,
-    Rejection,
-    ServiceTestDecl,
-)
+from simharness.simulator.hosts.external import PROGRAM_FAILED
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.links import LinkPolicy
 from simharness.simulator.scenario.scenario import MeshDecl, Scenario, faults_of
@@ -177,5 +166,8 @@ def _make_searchable(test: ExistingTest, check: Callable[[Run, EventsByKind], Ev
         needs_effect=False,  # a test with one thread has one schedule
         has_arguments=False,
         only_stalls=True,
+        is_existing_test=True,
         start=test.session,
+        variant=str(test.max_stall_ns),  # a failure under long stalls says nothing about a session with short stalls
+        compares_processes=False,  # it would take longer than the search
     )

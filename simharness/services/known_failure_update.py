@@ -25,14 +25,14 @@ from simharness.search import session_options
 from simharness.search.judge_run import run_example
 from simharness.search.known_failure_update import OutdatedError, choices_of, nearest, redrawn
 from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
-from simharness.search.service_rules.fault_blocks import forbidden_faults
-from simharness.search.service_rules.long_faults import timeout_ns
 from simharness.search.shrink import passes
 from simharness.search.shrink.origin import Choices, Provenance
 from simharness.services.consistency.accepted_file import AcceptedFindings
+from simharness.services.faults.fault_blocks import forbidden_faults
+from simharness.services.faults.long_faults import timeout_ns
 from simharness.services.faults.variant_faults import peers_with_power_loss
+from simharness.services.shared.service_table import ServiceTestDecl, table_of
 from simharness.simulator.engine.execution import Limits
-from simharness.simulator.process_formats.service_test import ServiceTestDecl
 from simharness.simulator.scenario.mutations import RECORDER, ProcessSignal, Restart, Triggered
 from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.simulator.scenario_files.emit import emit
@@ -63,19 +63,19 @@ def update_for_test(
     if saved.test is None or current.test is None:
         raise OutdatedError("it is not a service test's file")
 
-    trial = saved.test.consistency
-    arguments = current.test.arguments | _still_drawable(saved.test.arguments, drawn, choices)
+    trial = table_of(saved).consistency
+    arguments = table_of(current).arguments | _still_drawable(table_of(saved).arguments, drawn, choices)
     test = replace(
-        current.test,
-        seed=saved.test.seed,
-        latency_ns=saved.test.latency_ns,
+        table_of(current),
+        seed=table_of(saved).seed,
+        latency_ns=table_of(saved).latency_ns,
         arguments=arguments,
         consistency=accepted.applied_to(trial) if trial and accepted else trial,
     )
 
-    scenario = _retarget_faults(saved, saved.test, test)
+    scenario = _retarget_faults(saved, table_of(saved), test)
     scenario = replace(scenario, triggered=tuple([_update_power_cut(entry, current) for entry in scenario.triggered]))
-    triggered = tuple([_update_grace(entry, saved.test, test) for entry in scenario.triggered])
+    triggered = tuple([_update_grace(entry, table_of(saved), test) for entry in scenario.triggered])
     duration_ns = timeout_ns(replace(current, test=test), triggered)  # long faults extend the timeout
     updated = passes.cut_at(replace(scenario, peers=current.peers, test=test, triggered=triggered), duration_ns)
     if triggered != scenario.triggered:  # a grace period has changed
@@ -135,11 +135,10 @@ def _retarget_faults(scenario: Scenario, saved: ServiceTestDecl, current: Servic
 
 def _update_power_cut(entry: Triggered, current: Scenario) -> Triggered:
     """Turn a listed power cut into a plain restart if its service no longer has `power_loss`."""
-    assert current.test is not None
     fault = entry.mutation
     if not isinstance(fault, Restart):
         return entry
-    service_of = current.test.service_by_peer()
+    service_of = table_of(current).service_by_peer()
     site = entry.after.site
     targets = [site.service if site and peer == RECORDER else service_of.get(peer) for peer in fault.peers]
     services_with_power_loss = [service_of.get(peer) for peer in peers_with_power_loss(current)]

@@ -26,17 +26,15 @@ from typing import Final, Literal, TypedDict, cast
 
 from simharness.processes.executable.command import objection_to_directory
 from simharness.processes.shared import module_search
-from simharness.services.shared.commands import COMMAND_PORT
-from simharness.services.system.definitions import Service, ServiceSystem, as_tuple, service_words
-from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND
-from simharness.simulator.process_formats.service_test import (
-    PROJECT_FILES,
-    TEST_PEER,
-)
-from simharness.simulator.scenario_files.env_files import fingerprint, read_variables
-from simharness.simulator.scenario_files.runner_settings import (
+from simharness.processes.shared.env_files import fingerprint, read_variables
+from simharness.processes.shared.program_events import EXECUTABLE_KIND
+from simharness.processes.shared.service_events import TEST_PEER
+from simharness.services.scenario_file.runner_settings import (
     with_runner,
 )
+from simharness.services.shared.commands import COMMAND_PORT
+from simharness.services.shared.service_table import PROJECT_FILES
+from simharness.services.system.definitions import Service, ServiceSystem, as_tuple, service_words
 from simharness.support.errors import ArgumentError
 
 _SCRIPT_IN_SHELL: Final = re.compile(r"\A#.*|(?P<python>\bpython3? +)(?P<script>[\w.][\w./-]*\.py)\b")

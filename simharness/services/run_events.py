@@ -22,21 +22,22 @@ from typing import Any
 
 import pytest
 
-from simharness.search.coverage.goals import EFFECT, INJECTED, LEADER, Goal, GoalKind, Goals
-from simharness.search.coverage.trial_list import CheckFindings
-from simharness.search.coverage.vacuity import goals_of_reads
-from simharness.search.loop import NeedsExecutablesError
-from simharness.services.faults.planned_example import PlannedExample
-from simharness.services.shared.consistency_script import CHECK
-from simharness.services.system.definitions import ServiceTest
-from simharness.simulator.engine.records import EventRecord
-from simharness.simulator.process_formats.service_test import (
+from simharness.processes.shared.service_events import (
     FAULTS_BEGAN,
     LEADER_NAMED,
     TEST_IMPORTED,
     TEST_PEER,
     Rejection,
 )
+from simharness.search.coverage.goals import EFFECT, INJECTED, LEADER, WORK, Goal, GoalKind, Goals
+from simharness.services.consistency.script import CHECK
+from simharness.services.consistency.trial_list import CheckFindings
+from simharness.services.coverage import blocks_of, goals_of_reads
+from simharness.services.faults.planned_example import PlannedExample
+from simharness.services.goals import CheckGoal
+from simharness.services.runtime import NeedsExecutablesError
+from simharness.services.system.definitions import ServiceTest
+from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.run import Run
 from simharness.support.errors import ArgumentError
 
@@ -115,18 +116,18 @@ def goals_of_check(findings: CheckFindings, planned: PlannedExample) -> Goals:
     Each server must handle two requests at once, each request that should write must do so, and
     the check must run a *trial*: an example in which requests race or suffer a fault.
     """
-    goals = {Goal(GoalKind.OVERLAP, server): overlaps for server, overlaps in findings.overlaps.items()}
-    goals |= {Goal(GoalKind.REQUEST, request): False for request in findings.without_effect}
+    goals = {Goal(CheckGoal.OVERLAP, server): overlaps for server, overlaps in findings.overlaps.items()}
+    goals |= {Goal(CheckGoal.REQUEST, request): False for request in findings.without_effect}
     trial = planned.consistency
     if trial is not None:
-        goals[Goal(GoalKind.STATE)] = findings.changes_state
-        goals[Goal(GoalKind.TRIAL)] = trial.is_race or trial.fault is not None
+        goals[Goal(CheckGoal.STATE)] = findings.changes_state
+        goals[Goal(CheckGoal.TRIAL)] = trial.is_race or trial.fault is not None
     elif findings.trials:
         # This example only recorded the requests. The trials that it listed will show what they change.
-        goals[Goal(GoalKind.TRIAL)] = False
+        goals[Goal(CheckGoal.TRIAL)] = False
     else:
         # No trial will follow, so this example must report whether the state changed.
-        goals[Goal(GoalKind.STATE)] = findings.changes_state
+        goals[Goal(CheckGoal.STATE)] = findings.changes_state
     return goals
 
 
@@ -151,4 +152,5 @@ def goals_of_faults(run: Run, events: EventsByKind, *, needs_effect: bool) -> Go
         hit_function = bool(run.scenario.mutations) and any(block["is_alone"] for block in blocks)
         goals[EFFECT] = False  # only declared here; effects are counted when the run is judged
         goals[INJECTED] = hit_services or hit_function
+        goals[WORK] = any(block.has_work for block in blocks_of(run.records))
     return goals

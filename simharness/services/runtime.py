@@ -19,7 +19,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from simharness.processes.shared import module_search
-from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND, PROGRAM_KIND
+from simharness.processes.shared.program_events import EXECUTABLE_KIND, PROGRAM_KIND
+from simharness.search.loop import RestartError
 
 _UNSUPPORTED_PACKAGES: Final = {
     **dict.fromkeys(("aiodns", "confluent_kafka", "gevent", "grpc", "psycopg", "psycopg2"), "has sockets in C"),
@@ -176,3 +177,10 @@ def _holds_libraries(folder: Path, enclosing: Sequence[Path]) -> bool:
     parents = [parent for parent in (folder, *folder.parents) if parent not in enclosing]
     is_checkout = any(parent.joinpath(name).exists() for parent in parents for name in ("pyproject.toml", "setup.py"))
     return is_checkout or module_search.has_distributions(folder)
+
+
+class NeedsExecutablesError(RestartError):
+    """A test with programs turns out to need executables, for an example or for a known failure."""
+
+    def __init__(self, where: str, reason: str) -> None:
+        super().__init__(where, "needs executables. Give one service `executable=True`", reason)

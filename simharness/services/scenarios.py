@@ -26,19 +26,15 @@ from msgspec.structs import replace
 
 from simharness.processes.executable.command import commands_of, find_program, objection_to_directory
 from simharness.processes.net.names import service_of
+from simharness.processes.shared.program_events import DIRECTORY_ADVICE, PROGRAM_KIND
+from simharness.processes.shared.service_events import TEST_PEER
 from simharness.search.draws.numbers import ints, seeds
 from simharness.search.scenario_parts import declare_peers, links
 from simharness.services.arguments import argument_text, require_plain_arguments
 from simharness.services.peer_configs import PeerConfig, configs_for_pytest, configs_for_sim_test
 from simharness.services.runtime import Runtime, as_program, choose_runtime
+from simharness.services.shared.service_table import DJANGO_SETTINGS, ServiceDecl, ServiceTestDecl, table_of
 from simharness.services.system.definitions import Service, ServiceSystem, ServiceTest
-from simharness.simulator.process_formats.program_events import DIRECTORY_ADVICE, PROGRAM_KIND
-from simharness.simulator.process_formats.service_test import (
-    DJANGO_SETTINGS,
-    TEST_PEER,
-    ServiceDecl,
-    ServiceTestDecl,
-)
 from simharness.simulator.scenario.links import LinkPolicy
 from simharness.simulator.scenario.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.support.errors import ArgumentError, Problem, ScenarioError, UnavailableError
@@ -66,9 +62,8 @@ def example_of(scenario: Scenario, start: Start, seed: int, arguments: Mapping[s
 
     `arguments`, if given, replaces the test's arguments. Its values come from `argument_text`.
     """
-    assert scenario.test is not None
-    sources = dict(scenario.test.arguments if arguments is None else arguments)
-    test = replace(scenario.test, seed=seed, latency_ns=_latency_ns(seed), arguments=sources)
+    sources = dict(table_of(scenario).arguments if arguments is None else arguments)
+    test = replace(table_of(scenario), seed=seed, latency_ns=_latency_ns(seed), arguments=sources)
     return replace(scenario, seed=start.seed, default_link=start.link, test=test)
 
 

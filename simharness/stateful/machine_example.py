@@ -22,6 +22,7 @@ from hypothesis import strategies as st
 from hypothesis.errors import UnsatisfiedAssumption
 from msgspec.structs import replace
 
+from simharness.processes.faults.while_working import is_one_program, let_program_end
 from simharness.search.coverage.counters import needs_observer
 from simharness.search.coverage.goals import CLAIM, EFFECT, LEADER, Goal, GoalKind, Goals
 from simharness.search.coverage.vacuity import add_goals, goals_of_faults
@@ -29,7 +30,6 @@ from simharness.search.declared_assertions import Declared
 from simharness.search.draws._hypothesis import Draws
 from simharness.search.example.simulation import Simulation
 from simharness.search.example.step import StepError, is_step_error
-from simharness.search.example.while_working import is_one_program, let_program_end
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.effects import Effects
 from simharness.search.faults.kinds import FAULTS, suited_to

@@ -21,7 +21,9 @@ from numbers import Number
 from types import BuiltinMethodType, CellType, FunctionType, MethodType, MethodWrapperType, ModuleType
 from typing import Any, Final, NoReturn
 
-from simharness.simulator.process_formats.program_events import PROCESS_KINDS
+from simharness.simulator.plugins.external_peers import (
+    external_kind,
+)
 from simharness.support.errors import ArgumentError
 
 _IMMUTABLE: Final = (str, bytes, Number, type(None), Enum, range, type)
@@ -255,7 +257,8 @@ class Hosts(Mapping[str, Any]):
                 f"{peer}: killed, or not a peer. Use `self.hosts.get(peer)`; running peers: {', '.join(self._hosts)}"
             )
         host = self._hosts[peer]
-        return _ProgramPlaceholder() if getattr(type(host), "kind_tag", None) in PROCESS_KINDS else read_only(host)
+        tag = getattr(type(host), "kind_tag", None)
+        return _ProgramPlaceholder() if isinstance(tag, str) and external_kind(tag) else read_only(host)
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._hosts)

@@ -34,6 +34,11 @@ WHEEL_LIBRARY = f"{PACKAGE}_library/"
 WHEEL_COMMIT = f"{PACKAGE}_commit.txt"
 
 
+def extensions() -> list[str]:
+    """Return the packages that extend the core as plugins, sorted. Each declares its `PLUGIN` in `extension.py`."""
+    return [name for name in sorted(os.listdir(PACKAGE)) if os.path.isfile(f"{PACKAGE}{name}/extension.py")]
+
+
 def is_own_module(name: str) -> bool:
     """Tell whether a module is in this package, including the bundled systems."""
     return name.startswith("simharness.")

@@ -38,12 +38,13 @@ from simharness.search.shrinking import runs_differ
 from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.checks.claims import explanation_of
 from simharness.simulator.engine.execution import BUDGET_RULES, DEFAULT_LIMITS
+from simharness.simulator.plugins.external_peers import may_have_secrets
 from simharness.simulator.plugins.overrides import Overrides, option_warnings
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import Run, simulate
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.mutations import kind_of
-from simharness.simulator.scenario.scenario import Scenario, may_have_secrets, mutation_counts
+from simharness.simulator.scenario.scenario import Scenario, mutation_counts
 from simharness.simulator.scenario_files.emit import emit
 from simharness.stateful.machine import property_named
 from simharness.stateful.seeded_examples import SEPARATOR, DrawnExample, examples_of

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 from xml.etree import ElementTree as ET
 
-from simharness.pytest_plugin.simulate import NOT_SIMULATED
+from simharness.services.pytest_plugin.simulate import NOT_SIMULATED
 
 
 class Result(NamedTuple):

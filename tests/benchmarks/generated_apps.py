@@ -24,9 +24,9 @@ from typing import Any, Final, NamedTuple
 from simharness.processes.shared.table_changes import TableChanges, TableRow
 from simharness.services.consistency.observation import Observation, StateRead
 from simharness.services.consistency.order import Order, Variation
+from simharness.services.consistency.script import HttpAnswer
 from simharness.services.consistency.serial_results import oracle_of
-from simharness.services.shared.consistency_script import HttpAnswer
-from simharness.simulator.process_formats.consistency import ConsistencyTrial
+from simharness.services.shared.service_table import ConsistencyTrial
 
 _STEPS: Final = (
     *("read_n", "write_n", "add_n", "refuse_if_n"),

@@ -14,10 +14,10 @@ from itertools import count, islice
 
 from hypothesis import strategies as st
 
-from simharness.search.coverage.history import History
 from simharness.search.judge_run import ExampleResult, judge_first_run, run_example
-from simharness.search.loop import NeedsExecutablesError
 from simharness.search.settings import seed_number
+from simharness.services.faults.history import History
+from simharness.services.runtime import NeedsExecutablesError
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario_files.loader import load

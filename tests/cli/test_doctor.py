@@ -10,7 +10,7 @@ import orjson
 import pytest
 
 import simharness as sim
-from simharness.cli.commands import doctor_command
+from simharness.services.commands import doctor_command
 from simharness.services.system.presets import PRESETS
 from tests.cli.support import Terminal, environment
 from tests.documents import ROOT, block

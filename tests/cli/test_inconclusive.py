@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 import simharness as sim
-from simharness.cli.commands.watch_command import _run_scenario
+from simharness.processes.commands.watch_command import _run_scenario
 from tests.cli.support import IDLE, Terminal
 
 NO_READ = '[[assertions]]\nkind = "linearizable"\n'

@@ -4,7 +4,7 @@ from typing import Any
 
 import orjson
 
-from simharness.cli.watch_verdicts import WatchReport
+from simharness.processes.commands.watch_verdicts import WatchReport
 from simharness.sweep.planted_bugs import BugRow
 from tests.cli.support import BREAKS, HOLDS, SWIM, Terminal
 from tests.documents import block, blocks

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.cli.new_scenario import scenario_text
 from simharness.cli.verdict_output import VerdictDetails, print_verdicts
+from simharness.processes.commands.new_scenario import scenario_text
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario_files.default_assertions import with_default_assertions

@@ -12,9 +12,9 @@ from types import SimpleNamespace
 import orjson
 import pytest
 
-from simharness.cli.commands.watch_command import _run_scenario
 from simharness.cli.main import main
-from simharness.cli.watch_verdicts import changes, count_outcomes, verdicts_of_property, verdicts_of_run
+from simharness.processes.commands.watch_command import _run_scenario
+from simharness.processes.commands.watch_verdicts import changes, count_outcomes, verdicts_of_property, verdicts_of_run
 from tests.documents import ROOT
 
 RULE = "if state is MemberState.ALIVE:"

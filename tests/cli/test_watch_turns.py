@@ -8,8 +8,7 @@ from pathlib import Path
 import orjson
 import pytest
 
-from simharness.cli import watch_edits
-from simharness.cli.commands import watch_command
+from simharness.processes.commands import watch_command, watch_edits
 from tests.cli.support import HOLDS, Terminal
 from tests.documents import ROOT
 from tests.installed import install

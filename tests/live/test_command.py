@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from simharness.cli.commands import live_command
+from simharness.live import live_command
 from simharness.live.peer import lateness_ns
 from simharness.live.run import LiveResult, run_live
 from tests.cli.support import Terminal, command, environment

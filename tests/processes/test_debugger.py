@@ -12,7 +12,7 @@ from typing import Final
 
 import pytest
 
-from simharness.cli.new_scenario import scenario_text
+from simharness.processes.commands.new_scenario import scenario_text
 from simharness.support.errors import UnavailableError
 from tests.documents import ROOT
 from tests.processes.executable.support import what_is_missing

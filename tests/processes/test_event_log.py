@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from simharness.processes.shared.event_log import EventLog
-from simharness.simulator.process_formats.program_events import untagged
+from simharness.processes.shared.program_events import untagged
 
 HEAP = 0x7F10_0000_0000
 

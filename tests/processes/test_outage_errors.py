@@ -13,6 +13,7 @@ from urllib.error import HTTPError, URLError
 
 import pytest
 
+from simharness.processes.faults.outages import Outages
 from simharness.processes.guest.outage_errors import (
     declare_outage_errors,
     is_exit_after_bug,
@@ -20,8 +21,7 @@ from simharness.processes.guest.outage_errors import (
     symptom_of,
     unknown_class,
 )
-from simharness.search.service_rules.outages import Outages
-from simharness.simulator.process_formats.program_events import Symptom
+from simharness.processes.shared.program_events import Symptom
 from simharness.simulator.scenario.mutations import ClockOffset, DiskFull, GiveCommand, PeerPause
 from tests.services.apps import cases
 from tests.services.test_runs import scenario_of

@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.report.html.search_page import cell_of
-from simharness.search.coverage.fault_coverage import fault_coverage, not_tried
-from simharness.search.coverage.fault_list import Entry, EntryStatus, FaultList
-from simharness.search.coverage.fault_variant import FaultVariant
+from simharness.processes.shared.interactions import Site
 from simharness.search.failures import Failure
 from simharness.search.result import SearchResult
-from simharness.simulator.process_formats.interactions import Site
+from simharness.services.fault_coverage import fault_coverage, not_tried
+from simharness.services.faults.fault_list import Entry, EntryStatus, FaultList
+from simharness.services.faults.fault_variant import FaultVariant
+from simharness.services.search_page import cell_of
 from tests.stateful.running import explore, project, run_pytest
 from tests.stateful.toy import StreamKind
 

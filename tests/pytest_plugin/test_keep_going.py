@@ -8,11 +8,11 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.processes.shared.interactions import INTERACTION, Site
 from simharness.search.distinct_failures import DistinctFailures
 from simharness.search.failures import Discovery, Failure
 from simharness.search.options import Options
 from simharness.search.session_options import Session
-from simharness.simulator.process_formats.interactions import INTERACTION, Site
 from simharness.simulator.scenario.mutations import After, Triggered
 from tests.stateful.running import project, run_pytest
 

@@ -6,10 +6,10 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.pytest_plugin.local_servers import system_of_config
+from simharness.processes.shared.program_events import PROGRAM_KIND
+from simharness.services.pytest_plugin.local_servers import system_of_config
 from simharness.services.runtime import Runtime
 from simharness.services.scenarios import peers_of_pytest
-from simharness.simulator.process_formats.program_events import PROGRAM_KIND
 from simharness.support.errors import UnavailableError
 from tests.documents import block
 from tests.stateful.running import project, run_pytest

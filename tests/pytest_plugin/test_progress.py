@@ -12,18 +12,18 @@ from hypothesis import find
 from msgspec.structs import replace
 
 from simharness import fault, meshes
+from simharness.processes.shared.interactions import Site
 from simharness.pytest_plugin import pace, status_line
 from simharness.pytest_plugin.progress import TerminalObserver
-from simharness.search.coverage.fault_list import Entry
-from simharness.search.coverage.fault_variant import FaultVariant
-from simharness.search.coverage.trial_list import ListedTrial, TrialList
 from simharness.search.failure_paths import folder
 from simharness.search.failures import Failure
 from simharness.search.options import Options
 from simharness.search.result import SearchResult
 from simharness.search.session_options import Session
-from simharness.simulator.process_formats.consistency import ConsistencyTrial
-from simharness.simulator.process_formats.interactions import Site
+from simharness.services.consistency.trial_list import ListedTrial, TrialList
+from simharness.services.faults.fault_list import Entry
+from simharness.services.faults.fault_variant import FaultVariant
+from simharness.services.shared.service_table import ConsistencyTrial
 
 
 class Screen(io.StringIO):

@@ -8,14 +8,14 @@ import pytest
 
 import simharness as sim
 from simharness.cli.sweep_summary import Summary, _print_coverage
+from simharness.processes.shared.program_events import PROGRAM_FILES_UNSEEN
 from simharness.pytest_plugin.summary import details, totals, warnings
-from simharness.report.html.search_page import draw_search
 from simharness.search.coverage.counters import IGNORED
 from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.options import Options
 from simharness.search.result import SearchResult
 from simharness.search.result_record import FailureRecord, ResultRecord
-from simharness.simulator.process_formats.program_events import PROGRAM_FILES_UNSEEN
+from simharness.services.search_page import draw_search
 from simharness.sweep.target import SweepTarget, Totals
 from tests.stateful.running import REPO, explore, project, record, run_pytest
 from tests.stateful.toy import StreamKind

@@ -8,7 +8,7 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from simharness.pytest_plugin.inner_options import inner_arguments
+from simharness.services.pytest_plugin.inner_options import inner_arguments
 from tests.stateful.running import project, pytest_command, run_pytest
 
 CONFTEST = """

@@ -7,16 +7,16 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.processes.report.program_report import program_report
+from simharness.processes.report.server_logs import rank_log_lines
 from simharness.report.html.cluster_chart import cluster_chart
 from simharness.report.story.cluster import members_of
 from simharness.report.story.failure_history import History, HistoryRow, Section, cluster_lines, section_lines
 from simharness.report.story.history_builder import failure_history
 from simharness.report.story.run_report import RunReport, failed_check
-from simharness.report.story.server_logs import rank_log_lines
 from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline
-from simharness.search.program_report import program_report
-from simharness.simulator.process_formats.service_test import ServiceDecl, ServiceTestDecl
+from simharness.services.shared.service_table import ServiceDecl, ServiceTestDecl
 from simharness.simulator.scenario.assertions import Evidence, Verdict
 from simharness.simulator.scenario.checks import Event, Trace
 from simharness.support.units import NS_PER_MS

@@ -1,6 +1,8 @@
 """Which requests the list of what led to a failure shows."""
 
 from simharness.processes.program.kind import KIND
+from simharness.processes.shared.interactions import RequestEffect
+from simharness.processes.shared.statement_origins import CodeLine, StatementOrigin
 from simharness.report.html.run_page import RunPage, history_of
 from simharness.report.story.failure_history import history_lines
 from simharness.report.story.run_report import FailedCheck, RunReport
@@ -8,8 +10,6 @@ from simharness.report.story.timeline import Timeline
 from simharness.simulator.engine.call_trace import Message, Reading, Request
 from simharness.simulator.hosts.host import Wire
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.process_formats.interactions import RequestEffect
-from simharness.simulator.process_formats.origins import CodeLine, StatementOrigin
 from simharness.simulator.scenario.checks import Event, Trace
 from tests.processes.executable.support import scenario_of
 

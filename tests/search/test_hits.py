@@ -3,15 +3,15 @@
 import pytest
 
 import simharness as sim
+from simharness.processes.shared.service_events import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
 from simharness.pytest_plugin.summary import details
-from simharness.report.html.search_page import draw_search
 from simharness.search.coverage.hits import Hits
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.faults.effects import Effects, LeaderChange
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.options import Options
+from simharness.services.search_page import draw_search
 from simharness.simulator.engine.records import EventRecord
-from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
 from tests.stateful.running import explore, record
 
 fault = sim.fault

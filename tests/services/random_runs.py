@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from itertools import count
 
-from simharness.search.loop import NeedsExecutablesError
 from simharness.services.faults.planned_example import PlannedExample
+from simharness.services.runtime import NeedsExecutablesError
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import Run
 

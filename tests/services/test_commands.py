@@ -11,9 +11,10 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.processes.shared.program_events import PROGRAM_CHILD_KILLED
 from simharness.services.scenarios import runtime_of
 from simharness.services.shared.commands import command_name
-from simharness.simulator.process_formats.program_events import PROGRAM_CHILD_KILLED, PROGRAM_ERROR_TOLERATED
+from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED
 from simharness.simulator.scenario.mutations import After, ProcessExit, ProcessSignal, Triggered
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.resolved import read_resolved

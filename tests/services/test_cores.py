@@ -11,11 +11,11 @@ import pytest
 import simharness as sim
 from simharness.cli.main import main
 from simharness.search import session_options
-from simharness.search.coverage.fault_coverage import fault_coverage
-from simharness.search.coverage.fault_list import FaultList
 from simharness.search.failures import PropertyFailedError
 from simharness.search.options import Options
 from simharness.search.workers import Workers, available_cores
+from simharness.services.fault_coverage import fault_coverage
+from simharness.services.faults.fault_list import FaultList
 from simharness.services.faults.planner import BaselinePlanner
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario_files.emit import emit

@@ -4,12 +4,12 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.processes.shared.program_events import Excuse
 from simharness.report.html.run_page import history_of
 from simharness.report.story.failure_history import fault_lines
 from simharness.report.story.run_report import record_run
 from simharness.services.shared.world_requests import DEFAULT_FAULTS
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.process_formats.program_events import Excuse
 from simharness.simulator.scenario.mutations import After, DiskCorruption, Triggered
 from tests.services.apps import balances
 from tests.services.test_runs import scenario_of

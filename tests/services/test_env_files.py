@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
+from simharness.processes.shared.env_files import read_variables, variables_of
 from simharness.services.peer_configs import _environment
-from simharness.simulator.scenario_files.env_files import read_variables, variables_of
 from simharness.support.errors import InputError
 
 TEST = """

@@ -4,17 +4,17 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.processes.report.program_report import program_report
+from simharness.processes.shared.interactions import INTERACTION, interaction_of
 from simharness.report.story.fault_spans import faults_of
 from simharness.search import session_options
-from simharness.search.coverage.fault_variant import FaultVariant
 from simharness.search.failures import PropertyFailedError
 from simharness.search.options import Options
-from simharness.search.program_report import program_report
-from simharness.search.service_rules.fault_blocks import forbidden_faults
-from simharness.search.service_rules.long_faults import timeout_ns
 from simharness.search.shrink.passes import faults_with_ends
+from simharness.services.faults.fault_blocks import forbidden_faults
+from simharness.services.faults.fault_variant import FaultVariant
+from simharness.services.faults.long_faults import timeout_ns
 from simharness.services.faults.variant_faults import LISTED_KINDS, faults_for, variants_at
-from simharness.simulator.process_formats.interactions import INTERACTION, interaction_of
 from simharness.simulator.scenario.mutations import Restart, kind_of
 from simharness.simulator.scenario_files.emit import emit
 from tests.processes.executable.support import what_is_missing

@@ -9,6 +9,7 @@ from simharness.processes.host.file_names import without_values
 from simharness.processes.host.file_sites import FileSites
 from simharness.processes.program.host import ProgramHost
 from simharness.processes.program.template_process import TemplateKey, warm_template
+from simharness.processes.shared.interactions import INTERACTION, Site, interaction_of
 from simharness.report.html.run_page import history_of
 from simharness.report.story.failure_history import fault_lines
 from simharness.report.story.run_report import record_run
@@ -17,7 +18,6 @@ from simharness.search.faults.effects import Effects
 from simharness.search.result import SearchResult
 from simharness.services.faults.planned_example import PlannedExample
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.process_formats.interactions import INTERACTION, Site, interaction_of
 from simharness.simulator.scenario.mutations import RECORDER, After, ProcessExit, Restart, Triggered
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.resolved import read_resolved

@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.processes.shared.interactions import INTERACTION, Site
 from simharness.pytest_plugin.progress import _describe_size
 from simharness.report.html.run_page import RunPage, history_of
 from simharness.report.story.run_report import record_run
@@ -11,7 +12,6 @@ from simharness.report.story.timeline import Timeline
 from simharness.search.judge_run import judge_first_run, run_example
 from simharness.services.guest.closed_port import why_closed
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.process_formats.interactions import INTERACTION, Site
 from tests.processes.executable.support import what_is_missing
 from tests.services.apps import first_day
 from tests.services.test_runs import scenario_of

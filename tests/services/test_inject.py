@@ -7,14 +7,14 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.processes.faults.outages import Outages
+from simharness.processes.shared.program_events import Symptom
+from simharness.processes.shared.service_events import FAULTS_BEGAN
 from simharness.report.story.causes import name_faults
 from simharness.report.story.fault_spans import faults_of
 from simharness.search.coverage.goals import EFFECT
 from simharness.search.judge_run import judge_first_run, run_example
-from simharness.search.service_rules.outages import Outages
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.process_formats.program_events import Symptom
-from simharness.simulator.process_formats.service_test import FAULTS_BEGAN
 from tests.services.apps import injected
 from tests.services.apps.injected import S, link
 from tests.services.test_runs import scenario_of

@@ -8,14 +8,14 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.processes.shared.interactions import INTERACTION, Site
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.known_failure_update import read_saved, redrawn
-from simharness.search.service_rules.fault_blocks import forbidden_faults
 from simharness.search.shrink import passes
 from simharness.search.shrink.origin import Origin
 from simharness.search.shrink.shrinker import Shrinker
+from simharness.services.faults.fault_blocks import forbidden_faults
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.process_formats.interactions import INTERACTION, Site
 from simharness.simulator.scenario.mutations import (
     RECORDER,
     After,

@@ -10,8 +10,8 @@ from simharness.search import session_options
 from simharness.search.coverage.vacuity import missed_goals
 from simharness.search.failures import PropertyFailedError
 from simharness.search.options import Options
-from simharness.search.service_rules.fault_blocks import forbidden_faults
-from simharness.search.service_rules.long_faults import fault_lengths_ns
+from simharness.services.faults.fault_blocks import forbidden_faults
+from simharness.services.faults.long_faults import fault_lengths_ns
 from simharness.services.faults.planned_example import Findings, Isolation, Outline, PlannedExample
 from simharness.services.faults.variant_faults import faults_for
 from simharness.simulator.plugins.registry import KINDS

@@ -8,28 +8,28 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.search import session_options
-from simharness.search.coverage.fault_coverage import not_tried
-from simharness.search.coverage.fault_list import EntryStatus, FaultList
-from simharness.search.coverage.fault_variant import FaultVariant
-from simharness.search.coverage.trial_list import CheckFindings, ListedTrial
-from simharness.search.draws._hypothesis import draw_from
-from simharness.search.failures import Failure, PropertyFailedError
-from simharness.search.options import DEV, FIX, Options
-from simharness.search.shrink.passes import at_first_visits
-from simharness.services.consistency.planner import ServicePlanner
-from simharness.services.faults.planned_example import FaultPoint, Findings, PlannedExample
-from simharness.services.faults.planner import BaselinePlanner
-from simharness.services.faults.variant_faults import variants_at
-from simharness.services.scenarios import scenarios_of
-from simharness.simulator.process_formats.consistency import ConsistencyTrial
-from simharness.simulator.process_formats.interactions import (
+from simharness.processes.shared.interactions import (
     INTERACTION,
     Interaction,
     RequestEffect,
     Site,
     interaction_of,
 )
+from simharness.search import session_options
+from simharness.search.draws._hypothesis import draw_from
+from simharness.search.failures import Failure, PropertyFailedError
+from simharness.search.options import DEV, FIX, Options
+from simharness.search.shrink.passes import at_first_visits
+from simharness.services.consistency.planner import ServicePlanner
+from simharness.services.consistency.trial_list import CheckFindings, ListedTrial
+from simharness.services.fault_coverage import not_tried
+from simharness.services.faults.fault_list import EntryStatus, FaultList
+from simharness.services.faults.fault_variant import FaultVariant
+from simharness.services.faults.planned_example import FaultPoint, Findings, PlannedExample
+from simharness.services.faults.planner import BaselinePlanner
+from simharness.services.faults.variant_faults import variants_at
+from simharness.services.scenarios import scenarios_of
+from simharness.services.shared.service_table import ConsistencyTrial
 from simharness.simulator.scenario.mutations import After, PeerResurrect, ProcessExit, Stall, Triggered
 from simharness.simulator.scenario.scenario import Scenario
 from tests.services.apps import planned

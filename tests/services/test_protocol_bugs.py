@@ -9,7 +9,7 @@ import tomllib
 import pytest
 
 from simharness.extension import UnavailableError
-from simharness.simulator.process_formats.interactions import Site
+from simharness.processes.shared.interactions import Site
 from tests.documents import ROOT
 from tests.processes.executable.support import what_is_missing
 

@@ -6,9 +6,9 @@ from unittest import SkipTest
 import pytest
 from hypothesis.errors import UnsatisfiedAssumption
 
+from simharness.processes.shared.service_events import Rejection
 from simharness.services.guest.attempts import gather_all
 from simharness.services.guest.rejections import rejection_of
-from simharness.simulator.process_formats.service_test import Rejection
 
 _REJECTIONS = [
     (UnsatisfiedAssumption(), Rejection.ASSUME),

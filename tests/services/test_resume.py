@@ -7,16 +7,16 @@ import pytest
 from msgspec.structs import replace
 
 from simharness.pytest_plugin.summary import totals
-from simharness.search.coverage.fault_coverage import fault_coverage
-from simharness.search.coverage.fault_list import EntryStatus, FaultList
-from simharness.search.coverage.history import History, PastEntry, SearchLog
-from simharness.search.coverage.trial_list import CheckFindings, ListedTrial
-from simharness.search.history_file import HistoryFile
 from simharness.search.options import Options
 from simharness.search.result import SearchResult
 from simharness.services.consistency.planner import ServicePlanner
+from simharness.services.consistency.trial_list import CheckFindings, ListedTrial
+from simharness.services.fault_coverage import fault_coverage
+from simharness.services.faults.fault_list import EntryStatus, FaultList
+from simharness.services.faults.history import History, PastEntry, SearchLog
 from simharness.services.faults.planned_example import Findings, PlannedExample
-from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
+from simharness.services.history_file import HistoryFile
+from simharness.services.shared.service_table import ConsistencyTrial, TrialFault
 from tests.services.test_planner import findings_of, request
 from tests.stateful.running import record
 

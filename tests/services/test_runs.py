@@ -4,13 +4,13 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.processes.shared.interactions import INTERACTION, Site
 from simharness.search.coverage.goals import EFFECT
 from simharness.search.coverage.vacuity import goals_of_run
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.shrink.passes import after_requests
 from simharness.services.scenarios import scenarios_of
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.process_formats.interactions import INTERACTION, Site
 from simharness.simulator.scenario.mutations import (
     After,
     PeerPause,

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from simharness.processes.executable.tracer_process import TracerProcess
 from simharness.processes.tracer.shared.protocol import Boot
 from simharness.search import judge_run, session_options
-from simharness.search.coverage.fault_coverage import fault_coverage
 from simharness.search.determinism import final_check, process_comparison
 from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.judge_run import judge_example, run_example
@@ -18,6 +17,7 @@ from simharness.search.options import CI, Options
 from simharness.search.result import SearchResult
 from simharness.services.consistency.conductor import TrialConductor
 from simharness.services.consistency.serial_runs import Prepared, SerialRuns
+from simharness.services.fault_coverage import fault_coverage
 from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.engine.execution import DEFAULT_LIMITS
 from simharness.simulator.plugins.registry import KINDS

@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.processes.disk.disk_calls import PROJECT_CHANGES
+from simharness.processes.shared.interactions import INTERACTION, Interaction, interaction_of
 from simharness.processes.shared.table_changes import TableChanges
 from simharness.processes.tracer import sqlite_files
 from simharness.processes.tracer.shared.peer_disk import PeerDisk
 from simharness.processes.tracer.shared.protocol import HOME, AskSqlite, Image
-from simharness.search.coverage.fault_variant import FaultVariant
+from simharness.services.faults.fault_variant import FaultVariant
 from simharness.services.faults.variant_faults import faults_for, variants_at
-from simharness.simulator.process_formats.interactions import INTERACTION, Interaction, interaction_of
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.resolved import read_resolved
 from simharness.support.errors import UnavailableError

@@ -5,10 +5,10 @@ from functools import partial
 import pytest
 
 import simharness as sim
-from simharness.search.coverage.fault_coverage import fault_coverage
+from simharness.processes.shared.interactions import Site
 from simharness.services.example_job import ExampleJob
-from simharness.simulator.process_formats.interactions import Site
-from simharness.simulator.process_formats.service_test import ServiceTestDecl
+from simharness.services.fault_coverage import fault_coverage
+from simharness.services.shared.service_table import ServiceTestDecl
 from simharness.simulator.scenario.mutations import Stall
 from simharness.simulator.scenario_files.emit import emit
 from simharness.support.units import NS_PER_MS

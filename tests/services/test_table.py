@@ -7,7 +7,7 @@ import tomli_w
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.simulator.process_formats.service_test import ServiceDecl
+from simharness.services.shared.service_table import ServiceDecl
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.resolved import read_resolved
 from simharness.support.errors import ScenarioError

@@ -3,7 +3,7 @@
 import pytest
 
 import simharness as sim
-from simharness.simulator.process_formats.interactions import INTERACTION, interaction_of
+from simharness.processes.shared.interactions import INTERACTION, interaction_of
 from tests.processes.executable.support import what_is_missing
 from tests.services.apps import shared_volume
 from tests.services.test_runs import scenario_of

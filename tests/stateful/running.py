@@ -10,8 +10,9 @@ import simharness as sim
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
 from simharness.search.options import DEV, Options
+from simharness.search.record_builder import record_of
 from simharness.search.result import SearchResult
-from simharness.search.result_record import ResultRecord, record_of
+from simharness.search.result_record import ResultRecord
 from simharness.search.settings import SearchSettings, choose_settings
 from simharness.stateful.machine_search import searchable_machine
 

@@ -71,6 +71,6 @@ def test_the_default_faults_suit_the_scenario(peers, has_links):
     stats, error = explore(type("Default", (Few,), attributes))
     assert (error, missed_goals(stats.goals)) == (None, [])
     assert stats.counters["restart"]
-    faults = {goal.subject for goal in stats.goals if goal.kind is GoalKind.FAULT}
+    faults = {goal.subject for goal in stats.goals if goal.kind == GoalKind.FAULT}
     assert ("partition" in faults) is has_links
     assert not {"relay_kill", "peer_slow", "clock_offset"} & faults

@@ -10,13 +10,13 @@ from pathlib import Path
 
 from simharness.cli import formatting, progress
 from simharness.cli.exit_codes import FAILED, PASSED
+from simharness.processes.shared.program_events import PROGRAM_STARTED
 from simharness.simulator.bundle.diff import Divergence, bundle_divergence
 from simharness.simulator.bundle.digest import bundle_digest
 from simharness.simulator.bundle.reader import Bundle, open_checked
 from simharness.simulator.engine.execution import UNLIMITED
 from simharness.simulator.plugins.overrides import bugs_switched_on, option_warnings
 from simharness.simulator.plugins.registry import Kinds
-from simharness.simulator.process_formats.program_events import PROGRAM_STARTED
 from simharness.simulator.run import run_to_bundle
 from simharness.simulator.scenario_files.loader import load
 from simharness.support.errors import InputError

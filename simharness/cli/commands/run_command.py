@@ -20,7 +20,15 @@ from simharness.cli.default_paths import PICTURE_MARK, default_name, flat_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.link_waits import LinkWaits
 from simharness.cli.stdio import print_error
-from simharness.search.program_report import is_cut_off
+from simharness.processes.report.program_report import is_cut_off
+from simharness.processes.shared.interactions import INTERACTION
+from simharness.processes.shared.program_events import (
+    PROCESS_KINDS,
+    PROGRAM_KIND,
+    PROGRAM_WAITING,
+    program_output,
+)
+from simharness.services.shared.service_table import trial_of
 from simharness.simulator.bundle.files import structured_io, write_file
 from simharness.simulator.bundle.manifest import check_bundle_output
 from simharness.simulator.bundle.reader import Bundle
@@ -31,16 +39,8 @@ from simharness.simulator.engine.execution import BUDGET_RULES, DEFAULT_LIMITS, 
 from simharness.simulator.engine.records import CALL_INTERRUPTED, ENGINE_EVENTS
 from simharness.simulator.plugins.overrides import Overrides, bugs_switched_on, option_warnings
 from simharness.simulator.plugins.registry import Kinds
-from simharness.simulator.process_formats.interactions import INTERACTION
-from simharness.simulator.process_formats.program_events import (
-    PROCESS_KINDS,
-    PROGRAM_KIND,
-    PROGRAM_WAITING,
-    program_output,
-)
 from simharness.simulator.run import BundleResult, run_to_bundle
 from simharness.simulator.scenario.assertions import Verdict, worst_outcome
-from simharness.simulator.scenario.scenario import trial_of
 from simharness.simulator.scenario_files.loader import Loaded, Source, load, loads
 from simharness.support import canonical_json
 from simharness.support.errors import EngineAbort, InputError, OperationalError, Problem, ScenarioError, UsageError
@@ -200,7 +200,7 @@ def _check_file_arguments(args: argparse.Namespace) -> None:
 
 
 def _generate_scenario(args: argparse.Namespace) -> _GeneratedScenario:
-    from simharness.cli.new_scenario import scenario_text  # noqa: PLC0415  # few runs have programs
+    from simharness.processes.commands.new_scenario import scenario_text  # noqa: PLC0415  # few runs have programs
 
     text = scenario_text(
         args.program, args.files, peers=args.peers or _DEFAULT_PEERS, seconds=args.seconds or _DEFAULT_SECONDS

@@ -20,7 +20,7 @@ from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
 from simharness.processes.containment.write_access import exists, without_peer_directories
-from simharness.simulator.process_formats.program_events import PROGRAM_WRITE_REFUSED
+from simharness.processes.shared.program_events import PROGRAM_WRITE_REFUSED
 
 _USER_WRITABLE: Final = (
     *("/tmp", "/var/tmp", "/var/folders", "/run/lock", "/run/user"),  # noqa: S108  # they are only compared

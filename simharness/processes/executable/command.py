@@ -24,6 +24,8 @@ from msgspec.structs import replace
 
 from simharness.processes.containment.permissions import project_directories
 from simharness.processes.executable import python_command
+from simharness.processes.host import measured_coverage
+from simharness.processes.shared.env_files import variables_of
 from simharness.processes.shared.module_search import missing_module, search_path
 from simharness.processes.shared.process_protocol import BASE_ENVIRONMENT, installation_variables
 from simharness.processes.tracer.shared.command_server import SETTINGS_VARIABLE
@@ -36,10 +38,8 @@ from simharness.processes.tracer.shared.installed import (
 )
 from simharness.processes.tracer.shared.peer_disk import VOLATILE, walk
 from simharness.processes.tracer.shared.protocol import HOME, Image, PythonChild, PythonStart, Sidecar, Template
-from simharness.simulator.scenario_files.env_files import variables_of
 from simharness.support import own_package
 from simharness.support.file_digests import digest_of_version, file_digest
-from simharness.support.run_context import measured_coverage
 from simharness.support.run_context.machine_inputs import RealFile, note_inputs
 
 FORBIDDEN_TARGETS: Final = ("/proc/", "/sys/", "/dev/")

@@ -24,6 +24,7 @@ from simharness.processes.executable import command, python_command, set_up, vol
 from simharness.processes.executable.recorded_run import RecordedRun, ReplayedRun, RunConnection
 from simharness.processes.executable.run_cache import ReplyDiffersError, begin_run
 from simharness.processes.executable.tracer_process import events_of_interrupted_turn, tracer
+from simharness.processes.host import measured_coverage
 from simharness.processes.host.log_events import check_log_events
 from simharness.processes.host.process_config import ProcessConfig, check_outage_errors
 from simharness.processes.host.process_host import (
@@ -33,9 +34,12 @@ from simharness.processes.host.process_host import (
     check_forwarded_ports,
     check_real_paths,
 )
+from simharness.processes.shared.env_files import public_digest
 from simharness.processes.shared.module_search import wrong_preload
 from simharness.processes.shared.outside import reporting_full_disk
 from simharness.processes.shared.process_protocol import TurnEnd, TurnStart
+from simharness.processes.shared.program_events import EXECUTABLE_KIND, PROGRAM_STARTED
+from simharness.processes.shared.service_events import TEST_PEER
 from simharness.processes.shared.table_changes import SqliteReply
 from simharness.processes.tracer.shared import site_hook
 from simharness.processes.tracer.shared.installed import is_this_python
@@ -44,14 +48,10 @@ from simharness.processes.tracer.shared.unshared_imports import MANY_MODULES, St
 from simharness.simulator.disk.interface import Disk
 from simharness.simulator.hosts.host import Host, HostContext
 from simharness.simulator.hosts.kind import PeerFacts, Validated
-from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND, PROGRAM_STARTED
-from simharness.simulator.process_formats.service_test import TEST_PEER
 from simharness.simulator.scenario.scenario import PeerDecl
-from simharness.simulator.scenario_files.env_files import public_digest
 from simharness.support.errors import UnavailableError
 from simharness.support.file_digests import file_digest
 from simharness.support.project import project_packages
-from simharness.support.run_context import measured_coverage
 from simharness.support.run_context.debugging import current_debugging
 from simharness.support.run_context.process_snapshots import NO_SNAPSHOTS, current_use
 from simharness.support.run_context.recording import current_recording
@@ -295,6 +295,7 @@ class ExecutableKind(ProcessKind):
     Config = ExecutableConfig
     kind_tag = EXECUTABLE_KIND
     table = EXECUTABLE_KIND
+    has_snapshots = True
     dispatch_cost = 20  # understated on purpose: a system of seven servers needs a hundred runs to shrink
     event_kinds = (*ProcessKind.event_kinds, PROGRAM_STARTED)
 

@@ -26,13 +26,14 @@ from simharness.processes.executable.set_up_cache import SetupResult, cached_ste
 from simharness.processes.executable.tracer_process import TracerProcess, events_of_interrupted_turn, tracer
 from simharness.processes.host.origins import Origins
 from simharness.processes.host.sdk_assertions import interpret_sdk_records
+from simharness.processes.shared.env_files import slow_digest, variables_of
 from simharness.processes.shared.process_protocol import TurnEnd, TurnStart
+from simharness.processes.shared.program_events import DIRECTORY_ADVICE, program_output
+from simharness.processes.shared.recent_activity import RecentActivity
 from simharness.processes.tracer.shared import site_hook
 from simharness.processes.tracer.shared.input_recorder import with_own_changes
 from simharness.processes.tracer.shared.protocol import HOME, AskPaths, Boot, Image, Inputs, Stop, Turn
-from simharness.simulator.process_formats.program_events import DIRECTORY_ADVICE, PROGRAM_FAILED, program_output
-from simharness.simulator.process_formats.recent_activity import RecentActivity
-from simharness.simulator.scenario_files.env_files import slow_digest, variables_of
+from simharness.simulator.hosts.external import PROGRAM_FAILED
 from simharness.support import own_package
 from simharness.support.errors import OutsideError
 from simharness.support.file_digests import file_digest

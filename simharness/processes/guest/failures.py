@@ -20,16 +20,8 @@ from simharness.processes.guest.outage_errors import is_exit_after_bug, symptom_
 from simharness.processes.shared import frames
 from simharness.processes.shared.event_log import EventLog
 from simharness.processes.shared.frames import CodeOrigin, SourceLine
-from simharness.simulator.process_formats.program_events import (
-    PROGRAM_ERROR_TOLERATED,
-    PROGRAM_FAILED,
-    PROGRAM_WORKER,
-    Excuse,
-    Symptom,
-    WorkerState,
-    symptom_field,
-)
-from simharness.simulator.process_formats.service_test import IS_WORKLOAD_VERDICT
+from simharness.processes.shared.program_events import PROGRAM_WORKER, Excuse, Symptom, WorkerState, symptom_field
+from simharness.simulator.hosts.external import IS_WORKLOAD_VERDICT, PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
 from simharness.support.raised import Raised
 
 _UNREAD_SUFFIX: Final = " (unread)"

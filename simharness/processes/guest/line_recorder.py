@@ -1,7 +1,7 @@
 """Records which lines a Python process runs, for `coverage run` and pytest-cov.
 
 As in coverage.py, an *arc* is a step from one line to the next. The negated first line of a function
-stands for its entry or exit. The engine stores the arcs in `support/run_context/measured_coverage.py`.
+stands for its entry or exit. The engine stores the arcs in `processes/host/measured_coverage.py`.
 
 The package `coverage` cannot run in a peer. It would use the peer's random bytes, clocks, locks and disk, and so change the run.
 It also saves its data at exit, and most peers are killed. This recorder reports each arc at once, when it first occurs.
@@ -14,8 +14,8 @@ from types import CodeType, FrameType
 from typing import Any, Final
 
 from simharness.processes.guest.thread_tracing import trace_function, trace_threads
+from simharness.processes.shared.coverage_arc import Arc
 from simharness.processes.shared.frames import CodeOrigin, SourceLine
-from simharness.support.run_context.coverage_arc import Arc
 
 _MONITORING: Final[Any] = getattr(sys, "monitoring", None)
 _TOOL_ID: Final = 3

@@ -25,7 +25,7 @@ from simharness.processes.guest.outage_errors import is_outage_error
 from simharness.processes.guest.output import running_log_call
 from simharness.processes.shared import frames
 from simharness.processes.shared.frames import CodeOrigin, SourceLine
-from simharness.simulator.process_formats.program_events import Excuse
+from simharness.processes.shared.program_events import Excuse
 
 _TRACEBACK_HEADER: Final = "Traceback (most recent call last)"
 _WRITERS: Final = ("logging", "traceback", "twisted.python.log", "twisted.python.threadable", "twisted.logger")

@@ -48,7 +48,7 @@ from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.hooks import after_import, before, replace
 from simharness.processes.shared import frames
 from simharness.processes.shared.frames import CodeOrigin, SourceLine
-from simharness.simulator.process_formats.program_events import WorkerState
+from simharness.processes.shared.program_events import WorkerState
 
 _WORKER_ATTRIBUTE: Final = "_simharness_worker"
 _MAX_SIBLINGS: Final = 64

@@ -40,8 +40,8 @@ from simharness.processes.guest.outage_table import (
 from simharness.processes.guest.outage_table import grpc_status as grpc_status  # noqa: PLC0414  # exported
 from simharness.processes.guest.outage_table import http_status as http_status  # noqa: PLC0414  # exported
 from simharness.processes.shared.frames import CodeOrigin, SourceLine, lines_of, spans, statements_in
-from simharness.simulator.process_formats.program_events import Symptom
-from simharness.simulator.process_formats.service_test import MISTAKES
+from simharness.processes.shared.program_events import Symptom
+from simharness.processes.shared.service_events import MISTAKES
 
 _Row = TypeVar("_Row")
 _RAISE: Final = opmap["RAISE_VARARGS"]

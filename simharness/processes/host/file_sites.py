@@ -14,7 +14,7 @@ from typing import Final, Literal
 
 from simharness.processes.disk.disk_calls import FileChange, ProcessStoppedError
 from simharness.processes.host.file_names import without_values
-from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
+from simharness.processes.shared.interactions import Interaction, RequestEffect, Site
 
 _MAX_NAMES: Final = 64
 """A store may name its files after its keys, so all further name patterns share the name `*`."""

@@ -10,8 +10,8 @@ from collections.abc import Collection, Container, Iterable, Iterator, Mapping, 
 from typing import Any, Final
 
 from simharness.processes.net.names import MAPPED_PREFIX, HostNames
+from simharness.processes.shared.program_events import PROGRAM_PRINTED
 from simharness.simulator.engine.records import ENGINE_EVENTS
-from simharness.simulator.process_formats.program_events import PROGRAM_PRINTED
 from simharness.support.errors import InputError
 
 _LINE_EVENTS: Final = (PROGRAM_PRINTED, "ProgramLogged")

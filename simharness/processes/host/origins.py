@@ -12,8 +12,8 @@ from simharness.processes.host.source_statements import statement_at
 from simharness.processes.net import segments
 from simharness.processes.protocols.marked_wire import MarkedWire
 from simharness.processes.shared.process_protocol import OriginMark, RawOrigin
+from simharness.processes.shared.statement_origins import CodeLine, StatementOrigin
 from simharness.simulator.hosts.host import Wire
-from simharness.simulator.process_formats.origins import CodeLine, StatementOrigin
 from simharness.support.project import installed_module
 from simharness.support.safe_repr import printable
 

@@ -20,9 +20,10 @@ from typing import Any, Final, Literal
 import msgspec
 
 from simharness.processes.host.origins import Origins
+from simharness.processes.shared.env_files import variables_of
+from simharness.processes.shared.program_events import IS_VIOLATION, PROGRAM_GOAL
 from simharness.processes.shared.sdk_output import ASSERTION_KEY, SDK_RECORD, SDK_VARIABLE
-from simharness.simulator.process_formats.program_events import IS_VIOLATION, PROGRAM_FAILED, PROGRAM_GOAL
-from simharness.simulator.scenario_files.env_files import variables_of
+from simharness.simulator.hosts.external import PROGRAM_FAILED
 from simharness.support.errors import InputError
 from simharness.support.raised import Raised
 from simharness.support.safe_repr import printable

@@ -9,9 +9,9 @@ import re
 from typing import Final
 
 from simharness.processes.protocols.sql import Transaction
+from simharness.processes.shared.interactions import OPEN_SQLITE, Interaction, RequestEffect, Site
 from simharness.processes.shared.process_protocol import Statement
-from simharness.simulator.process_formats.interactions import OPEN_SQLITE, Interaction, RequestEffect, Site
-from simharness.simulator.process_formats.origins import StatementOrigin
+from simharness.processes.shared.statement_origins import StatementOrigin
 
 _TAKES_WRITE_LOCK: Final = re.compile(r"BEGIN (IMMEDIATE|EXCLUSIVE)\b", re.IGNORECASE)
 _QUOTED: Final = re.compile(r"""'[^']*'|"[^"]*"|`[^`]*`|\[[^\]]*\]""")

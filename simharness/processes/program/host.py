@@ -22,19 +22,19 @@ from simharness.processes.containment.permissions import project_directories
 from simharness.processes.containment.write_access import EscapeError, describe_escape
 from simharness.processes.disk.corruption import corrupt_file
 from simharness.processes.disk.disk_calls import BeforeChange, ProgramDisk
+from simharness.processes.host import measured_coverage
 from simharness.processes.host.process_host import ESCAPED, Boots, ProcessHost
 from simharness.processes.program.template_process import ProgramProcess, TemplateProcess
+from simharness.processes.shared.env_files import variables_of
 from simharness.processes.shared.outside import require_space, signal_error
 from simharness.processes.shared.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
+from simharness.processes.shared.program_events import PROGRAM_FILES_UNSEEN, PROGRAM_KIND, data_lost_event
 from simharness.processes.shared.stack_dump import location_in
 from simharness.processes.shared.sync_times import SyncTimes
 from simharness.simulator.disk.interface import Disk
 from simharness.simulator.hosts.host import HostContext
-from simharness.simulator.process_formats.program_events import PROGRAM_FILES_UNSEEN, PROGRAM_KIND, data_lost_event
-from simharness.simulator.scenario_files.env_files import variables_of
 from simharness.support.errors import InputError
 from simharness.support.project import project_packages
-from simharness.support.run_context import measured_coverage
 
 _decode_turn_end = msgspec.msgpack.Decoder(TurnEnd).decode
 _TERMINATION_SIGNALS: Final = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)

@@ -15,11 +15,13 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from simharness.processes.host import measured_coverage
 from simharness.processes.host.log_events import check_log_events
 from simharness.processes.host.process_config import ProcessConfig, check_outage_errors
 from simharness.processes.host.process_host import ProcessKind, check_forwarded_ports, check_real_paths
 from simharness.processes.program.host import PeerFiles, ProgramHost
 from simharness.processes.program.template_process import TemplateKey, warm_template
+from simharness.processes.shared.env_files import variables_of
 from simharness.processes.shared.module_search import (
     SEARCHED,
     ProgramImports,
@@ -30,13 +32,11 @@ from simharness.processes.shared.module_search import (
     wrong_preload,
 )
 from simharness.processes.shared.outside import reporting_full_disk
+from simharness.processes.shared.program_events import PROGRAM_KIND
 from simharness.simulator.disk.interface import Disk  # noqa: TC001  # the types of a run are loaded anyway
 from simharness.simulator.hosts.host import Host, HostContext
 from simharness.simulator.hosts.kind import ConfigError, PeerFacts, Validated
-from simharness.simulator.process_formats.program_events import PROGRAM_KIND
-from simharness.simulator.scenario_files.env_files import variables_of
 from simharness.support.errors import InputError
-from simharness.support.run_context import measured_coverage
 
 _DOTTED_NAME: Final = r"[^\W\d]\w*(\.[^\W\d]\w*)*"
 _ENTRY: Final = re.compile(rf"(?P<module>{_DOTTED_NAME})(:{_DOTTED_NAME})?")

@@ -23,6 +23,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from simharness.processes.containment.write_access import EscapeError
+from simharness.processes.host import measured_coverage
 from simharness.processes.host.helper_process import HelperProcess
 from simharness.processes.program.call_monitor import CallMonitor
 from simharness.processes.shared.module_search import search_path
@@ -37,7 +38,6 @@ from simharness.processes.shared.process_protocol import (
 )
 from simharness.support.child_process import socket_pair
 from simharness.support.errors import OutsideError
-from simharness.support.run_context import measured_coverage
 
 _BOOT_CODE: Final = """from simharness.processes.guest import object_hashes; object_hashes.install()
 from simharness.processes.program.guest.bootstrap import main; main()"""

@@ -30,7 +30,7 @@ from typing import Final
 from simharness.processes.protocols.amqp_frames import HEADER, AmqpChannel, Method, MethodReader
 from simharness.processes.protocols.exchange import Describe, Exchange, Intent, ServerMessage, WireProtocol
 from simharness.processes.protocols.payloads import PayloadFrame
-from simharness.simulator.process_formats.interactions import RequestEffect
+from simharness.processes.shared.interactions import RequestEffect
 
 _START: Final = re.compile(re.escape(HEADER))
 _ACKS: Final = ("basic.ack", "basic.nack", "basic.reject")

@@ -32,9 +32,9 @@ from simharness.processes.protocols.payloads import (
     describe_payload,
 )
 from simharness.processes.protocols.registry import PROTOCOLS, protocol_of
+from simharness.processes.shared.interactions import RequestEffect
+from simharness.processes.shared.statement_origins import StatementOrigin
 from simharness.simulator.engine.call_trace import Message, Reading, Request
-from simharness.simulator.process_formats.interactions import RequestEffect
-from simharness.simulator.process_formats.origins import StatementOrigin
 
 _FLAG_TEXTS: Final = {RST: "resets the connection", SYN: "opens the connection", FIN: "closes the connection"}
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Literal, NamedTuple, Protocol, runtime_checkable
 
 from simharness.processes.protocols.payloads import PayloadFrame
-from simharness.simulator.process_formats.interactions import RequestEffect, SqlDialect
+from simharness.processes.shared.interactions import RequestEffect, SqlDialect
 
 HIDDEN: Final = "***"
 """The placeholder that reports show instead of a credential."""

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from simharness.processes.protocols.exchange import HIDDEN, Describe, Exchange, Intent, WireProtocol
 from simharness.processes.protocols.payloads import PayloadFrame
-from simharness.simulator.process_formats.interactions import RequestEffect
+from simharness.processes.shared.interactions import RequestEffect
 
 _REQUEST_LINE: Final = re.compile(rb"([A-Z]+) (\S+) HTTP/1\.[01]\r\n")
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] (\d{3}) ?([^\r\n]*)\r\n")

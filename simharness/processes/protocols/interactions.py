@@ -24,8 +24,8 @@ from simharness.processes.protocols.exchange import (
     combined,
 )
 from simharness.processes.protocols.registry import protocol_of
+from simharness.processes.shared.interactions import Interaction, RequestEffect, Site
 from simharness.simulator.hosts.host import Send
-from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
 
 _HEAD_BYTES: Final = 64
 _HEAD_WORDS: Final = 3

@@ -1,7 +1,7 @@
 """A packet that tells reports which code has sent its data. `host/origins.py` builds it."""
 
+from simharness.processes.shared.statement_origins import StatementOrigin
 from simharness.simulator.hosts.host import Wire
-from simharness.simulator.process_formats.origins import StatementOrigin
 
 
 class MarkedWire(Wire, frozen=True, gc=False):

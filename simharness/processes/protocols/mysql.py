@@ -33,7 +33,7 @@ from simharness.processes.protocols.sql import (
     touched_by,
     without_passwords,
 )
-from simharness.simulator.process_formats.interactions import RequestEffect
+from simharness.processes.shared.interactions import RequestEffect
 
 _START: Final = re.compile(rb"..\0\0\x0a\d+\.\d+\.\d", re.DOTALL)
 """The start of the server's greeting: a packet header, protocol version 10, and the server version."""

@@ -25,7 +25,7 @@ from typing import Any, Final, NamedTuple
 
 from simharness.processes.protocols.exchange import HIDDEN, Describe, Exchange, Intent, WireProtocol
 from simharness.processes.protocols.payloads import PayloadFrame
-from simharness.simulator.process_formats.interactions import RequestEffect
+from simharness.processes.shared.interactions import RequestEffect
 
 # The first byte of a value, its marker, gives its type.
 _ARRAY: Final = b"*"

@@ -12,7 +12,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from simharness.simulator.process_formats.program_events import MASKED_ADDRESS
+from simharness.processes.shared.program_events import MASKED_ADDRESS
 
 GUEST_HEAPS: Final = (0x7FFF_F000_0000, 0xFFFF_F000_0000)
 """Where Linux maps memory if addresses are not random, as in an executable: on x86-64 and on arm64."""

@@ -14,8 +14,8 @@ from collections.abc import Set as AbstractSet
 from typing import Any, Final, TypeGuard
 
 from simharness.processes.shared.addresses import GUEST_HEAPS, mask_addresses
+from simharness.processes.shared.program_events import OBJECT_TAG, PROGRAM_PRINTED, tagged
 from simharness.simulator.engine.records import ENGINE_EVENTS
-from simharness.simulator.process_formats.program_events import OBJECT_TAG, PROGRAM_PRINTED, tagged
 from simharness.support.internal_names import FrameFilter, without_internals
 from simharness.support.safe_repr import without_shortened_addresses
 

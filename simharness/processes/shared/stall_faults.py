@@ -21,7 +21,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from simharness.simulator.process_formats.service_test import VisitedLine
+from simharness.processes.shared.service_events import VisitedLine
 from simharness.simulator.scenario.mutations import Stall
 from simharness.support.units import PPM
 

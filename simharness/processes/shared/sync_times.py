@@ -4,7 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from simharness.processes.shared.process_protocol import TurnStart
-from simharness.simulator.process_formats.program_events import PROGRAM_SYNC_DELAYED
+from simharness.processes.shared.program_events import PROGRAM_SYNC_DELAYED
 from simharness.simulator.scenario.mutations import SlowDisk
 
 SYNC_NS: Final = 100_000

@@ -19,12 +19,9 @@ import os
 import signal
 from typing import TYPE_CHECKING, Final
 
+from simharness.processes.shared.program_events import Excuse, Symptom
 from simharness.processes.tracer.threads import Process, Thread, signal_bit
-from simharness.simulator.process_formats.program_events import (
-    PROGRAM_ERROR_TOLERATED,
-    Excuse,
-    Symptom,
-)
+from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED
 
 if TYPE_CHECKING:
     from simharness.processes.tracer.machine import ExecutableMachine

@@ -9,15 +9,11 @@ from contextlib import suppress
 from typing import Final
 
 from simharness.processes.shared.event_log import EventLog
+from simharness.processes.shared.program_events import Symptom, symptom_field
 from simharness.processes.shared.sdk_output import SdkOutput
 from simharness.processes.tracer.abi.native import RESULT
 from simharness.processes.tracer.threads import Thread
-from simharness.simulator.process_formats.program_events import (
-    PROGRAM_ERROR_TOLERATED,
-    PROGRAM_FAILED,
-    Symptom,
-    symptom_field,
-)
+from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
 
 SDK_STREAM: Final = "assertions"
 """The name of the stream behind `SDK_DEVICE`."""

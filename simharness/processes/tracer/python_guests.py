@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from simharness.processes.shared.coverage_arc import Arc
 from simharness.processes.shared.debugger_protocol import DebuggerAction, DebuggerAnswer, DebuggerRequest
 from simharness.processes.shared.process_protocol import RawOrigin, Statement
 from simharness.processes.tracer import warm_exec
@@ -30,7 +31,6 @@ from simharness.processes.tracer.python_stack import StackReader
 from simharness.processes.tracer.python_stalls import LineStalls
 from simharness.processes.tracer.shared.guest_script import CALL_GUEST
 from simharness.processes.tracer.threads import Process, Thread
-from simharness.support.run_context.coverage_arc import Arc
 
 if TYPE_CHECKING:
     from simharness.processes.tracer.machine import ExecutableMachine, Shared

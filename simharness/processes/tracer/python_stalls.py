@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from simharness.processes.shared.program_events import PROGRAM_STALLED
 from simharness.processes.tracer.python_signals import call_guest
 from simharness.processes.tracer.shared import visit_batch
 from simharness.processes.tracer.threads import Thread
-from simharness.simulator.process_formats.program_events import PROGRAM_STALLED
 
 if TYPE_CHECKING:
     from simharness.processes.shared.stall_faults import StallHit

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from simharness.processes.shared.process_protocol import Statement, TurnStart
+from simharness.processes.shared.program_events import PROGRAM_STALLED
 from simharness.processes.tracer.threads import Process, Thread
-from simharness.simulator.process_formats.program_events import PROGRAM_STALLED
 from simharness.simulator.scenario.mutations import Stall
 
 if TYPE_CHECKING:

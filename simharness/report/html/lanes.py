@@ -17,11 +17,11 @@ from itertools import pairwise
 from textwrap import shorten
 from typing import Final, NamedTuple
 
+from simharness.processes.report.requests import without_columns
 from simharness.report.html.charts import RIGHT_MARGIN, Palette, TimeAxis
 from simharness.report.html.templating import render
 from simharness.report.story.fault_spans import FaultSpan
 from simharness.report.story.record_text import describe_event, describe_message, is_command, tag_of
-from simharness.report.story.requests import without_columns
 from simharness.report.story.run_report import NOT_DRAWN_AS_POINTS, FailedCheck
 from simharness.report.story.states import StateSpan
 from simharness.report.story.timeline import UNRANKED, Timeline, TimeWindow

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Final
 
+from simharness.processes.report.requests import describe_origin, describe_request
 from simharness.report.html.charts import BarChart, Palette, TimeAxis, state_chart
 from simharness.report.html.cluster_chart import cluster_chart
 from simharness.report.html.lanes import window_picture, zoomable_picture
@@ -18,12 +19,11 @@ from simharness.report.story.failure_history import History
 from simharness.report.story.fault_spans import faults_of
 from simharness.report.story.history_builder import LISTED_INFLUENCES, failure_history, peer_names
 from simharness.report.story.record_text import describe_event, is_command
-from simharness.report.story.requests import describe_origin, describe_request
 from simharness.report.story.run_report import RunReport
 from simharness.report.story.states import SampledStates, StateSpan, beliefs_of, sample_states, states_of
 from simharness.report.story.timeline import Timeline, TimeWindow
-from simharness.report.story.trial_report import trial_report
 from simharness.search.shrink.causes import REDRAWN_RUNS, Explanation, causes_of
+from simharness.services.consistency.findings.trial_report import trial_report
 from simharness.simulator.engine.call_trace import requests_of
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.support.errors import UsageError

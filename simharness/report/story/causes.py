@@ -10,9 +10,9 @@ from typing import Final
 
 import msgspec
 
+from simharness.processes.shared.service_events import FAULTS_BEGAN
 from simharness.report.story.fault_spans import fault_label
 from simharness.search.shrink.causes import REDRAWN_RUNS, SEEDS, Cause, Explanation, Needed
-from simharness.simulator.process_formats.service_test import FAULTS_BEGAN
 from simharness.simulator.scenario.mutations import Triggered, mutation_of
 from simharness.support.units import seconds
 

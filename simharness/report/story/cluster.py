@@ -10,14 +10,15 @@ A property whose history fails has no members, but its faults are listed in the 
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
+from simharness.processes.report.server_logs import rank_log_lines
+from simharness.processes.shared.program_events import PROGRAM_DATA_LOST
+from simharness.processes.shared.service_events import LEADER_NAMED, TEST_BEGAN, TEST_PEER
 from simharness.report.story.failure_history import HistoryRow, Section
 from simharness.report.story.fault_spans import FaultSpan
 from simharness.report.story.run_report import FailedCheck, RunReport
-from simharness.report.story.server_logs import rank_log_lines
 from simharness.report.story.timeline import distance_ns
 from simharness.simulator.checks.histories.operations import EVENT
-from simharness.simulator.process_formats.program_events import PROGRAM_DATA_LOST
-from simharness.simulator.process_formats.service_test import LEADER_NAMED, TEST_BEGAN, TEST_PEER
+from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.support.units import seconds
 
 _MAX_LOG_LINES: Final = 30
@@ -40,7 +41,7 @@ def members_of(run: RunReport) -> list[str]:
     test = run.trace.scenario.test
     if test is None:
         return []
-    service_of = test.service_by_peer()
+    service_of = driver_kind().groups(run.trace.scenario)
     has_history_or_leader = any(
         event.host == TEST_PEER and event.kind in (EVENT, LEADER_NAMED) for event in run.trace.events
     )
@@ -78,7 +79,7 @@ def _with_role(run: RunReport, leaders: Sequence[Leadership], peer: str, at_ns: 
     if peer == leader:
         return f"{peer} (leader)"
     # A peer of another service, such as a sentinel or a proxy, is not a follower.
-    service_of = test.service_by_peer()
+    service_of = driver_kind().groups(run.trace.scenario)
     can_lead = any(service_of.get(peer) == service_of.get(each.member) for each in leaders)
     return f"{peer} (follower)" if can_lead else peer
 

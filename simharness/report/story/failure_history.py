@@ -12,7 +12,7 @@ from textwrap import wrap
 from typing import Final, Literal, NamedTuple
 
 from simharness.report.story.short_text import COLUMNS, cut, height
-from simharness.report.story.trial_report import TrialReport
+from simharness.services.consistency.findings.trial_report import TrialReport
 from simharness.support.safe_repr import printable
 from simharness.support.units import seconds
 

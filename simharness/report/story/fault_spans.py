@@ -13,8 +13,8 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.simulator.process_formats.program_events import PROCESS_KINDS
-from simharness.simulator.process_formats.service_test import TEST_PEER
+from simharness.processes.shared.program_events import PROCESS_KINDS
+from simharness.processes.shared.service_events import TEST_PEER
 from simharness.simulator.scenario.checks import Trace
 from simharness.simulator.scenario.fault_ends import ends
 from simharness.simulator.scenario.mutations import (

@@ -23,11 +23,17 @@ from heapq import nsmallest
 from itertools import islice
 from typing import Final
 
+from simharness.processes.report.half_open import half_open_connections
+from simharness.processes.report.program_report import is_short_stall, short_stalls
+from simharness.processes.report.request_rows import request_rows
+from simharness.processes.report.requests import MIN_REPEATS
+from simharness.processes.shared.interactions import INTERACTION, interaction_of
+from simharness.processes.shared.program_events import FAULT_EFFECTS, PROCESS_KINDS, PROGRAM_STALLED
+from simharness.processes.shared.service_events import is_test_event
 from simharness.report.story.cluster import cluster_sections, members_of
 from simharness.report.story.failure_history import History, HistoryRow, Section
 from simharness.report.story.fault_spans import CRASH_LABELS, FaultSpan, faults_of
 from simharness.report.story.flood import flood_rows
-from simharness.report.story.half_open import half_open_connections
 from simharness.report.story.influences import Influence
 from simharness.report.story.record_text import (
     CRASHED_RECEIVER,
@@ -38,18 +44,12 @@ from simharness.report.story.record_text import (
     tag_of,
 )
 from simharness.report.story.recovery import CONTEXT_RANK, recovery_rows, start_of
-from simharness.report.story.request_rows import request_rows
-from simharness.report.story.requests import MIN_REPEATS
 from simharness.report.story.run_report import MESSAGE_EVENTS, NOT_IN_TRACE, FailedCheck, RunReport
 from simharness.report.story.states import SampledStates
 from simharness.report.story.timeline import Timeline, distance_ns
-from simharness.report.story.trial_report import trial_report
-from simharness.search.program_report import is_short_stall, short_stalls
+from simharness.services.consistency.findings.trial_report import trial_report
 from simharness.simulator.engine.call_trace import Message, Request, requests_of
 from simharness.simulator.engine.records import ENGINE_EVENTS, OPERATION
-from simharness.simulator.process_formats.interactions import INTERACTION, interaction_of
-from simharness.simulator.process_formats.program_events import FAULT_EFFECTS, PROCESS_KINDS, PROGRAM_STALLED
-from simharness.simulator.process_formats.service_test import is_test_event
 from simharness.simulator.scenario.assertions import MissedUpdate
 from simharness.simulator.scenario.checks import Event
 from simharness.simulator.scenario.scenario import Scenario

@@ -13,12 +13,12 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
+from simharness.processes.report.program_report import is_routine
+from simharness.processes.shared.service_events import is_test_event
 from simharness.report.story.fault_spans import faults_of
 from simharness.report.story.record_text import content_of, describe_event, ends_of, tag_of
 from simharness.report.story.run_report import MESSAGE_EVENTS, RunReport, calls_before
-from simharness.search.program_report import is_routine
 from simharness.simulator.engine.call_trace import Message, requests_of
-from simharness.simulator.process_formats.service_test import is_test_event
 from simharness.simulator.scenario.checks import Event
 
 _WORD: Final = re.compile(r"\b[A-Za-z_]+\b")

@@ -10,10 +10,10 @@ the first has the type `invoke`, and the second holds the answer.
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from simharness.search.program_report import failure_title
+from simharness.processes.report.program_report import failure_title
+from simharness.processes.shared.program_events import program_output
 from simharness.simulator.engine.call_trace import UNDECODABLE, Message, decoded_content
 from simharness.simulator.engine.records import COMMAND_ID, OPERATION
-from simharness.simulator.process_formats.program_events import program_output
 from simharness.simulator.scenario.checks import Event
 from simharness.support.canonical_json import readable
 from simharness.support.units import seconds

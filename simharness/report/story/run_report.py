@@ -12,10 +12,11 @@ builds one from the bundle (output directory) of a real-time run. The reports us
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from simharness.report.story.injected_resets import mark_injected_resets
+from simharness.processes.report.injected_resets import mark_injected_resets
+from simharness.processes.report.program_report import failure_title, program_report
+from simharness.processes.report.unexplained_errors import citing_unexplained, mark_explained
+from simharness.processes.shared.service_events import CHECK_BEGAN
 from simharness.report.story.record_text import is_command, limit_length
-from simharness.search.program_report import failure_title, program_report
-from simharness.search.unexplained_errors import citing_unexplained, mark_explained
 from simharness.simulator.checks.claims import claim_of, explanation_of, forbids_program_failures, steps_of
 from simharness.simulator.checks.histories.proof import Proof, proof_of
 from simharness.simulator.engine.call_trace import (
@@ -27,7 +28,6 @@ from simharness.simulator.engine.call_trace import (
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
 from simharness.simulator.engine.records import OPERATION
 from simharness.simulator.hosts.kind import KindRegistry
-from simharness.simulator.process_formats.consistency import CHECK_BEGAN
 from simharness.simulator.run import simulate
 from simharness.simulator.scenario.assertions import Evidence, MissedUpdate, Verdict
 from simharness.simulator.scenario.checks import Event, Trace

@@ -9,14 +9,14 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from simharness.processes.report.program_report import is_cut_off
+from simharness.processes.shared.interactions import INTERACTION
 from simharness.report.story.fault_spans import FaultSpan, faults_of
 from simharness.report.story.influences import rank_influences
 from simharness.report.story.record_text import is_command
 from simharness.report.story.run_report import RunReport
-from simharness.search.program_report import is_cut_off
 from simharness.simulator.engine.call_trace import Message, requests_of
 from simharness.simulator.engine.records import ENGINE_EVENTS
-from simharness.simulator.process_formats.interactions import INTERACTION
 from simharness.simulator.scenario.checks import Event
 from simharness.support.units import NS_PER_MS
 

@@ -3,8 +3,7 @@
 Searches and sweeps add up these counters for their summaries, and a property can demand some of
 them with `requires`. A fault only counts if it had a visible effect, such as a lost or delayed
 message. A kill or a restart counts even without one, because the host loses its memory, unless it
-was killed already. In a service test, no fault of the search counts in a `world.faults` block whose
-services were idle.
+was killed already. A plugin can rule out further faults; see `RunCoverage`.
 
 The counters are named as follows:
 
@@ -13,31 +12,27 @@ The counters are named as follows:
 - `drop:<reason>`;
 - `event:<kind>` and `event:<kind>:<probe kind>`;
 - `transition:<from>-><to>:<reason>`, for an event with these fields whose kind ends in `Transition`;
-- `ignored:<signature> (<excuse>)`, for an error in a program that did not fail the test;
+- `ignored:<signature> (<excuse>)`, for an error of an external host that did not fail the test;
 - `precondition:<assertion kind>`, for a verdict other than Inconclusive;
 - `inconclusive:<assertion kind>`, for an Inconclusive one.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Final
 
-import msgspec
-
+from simharness.search.coverage.goals import Goals
 from simharness.search.faults.allowed import ENDS
 from simharness.search.faults.effects import Effects
 from simharness.search.faults.kinds import FAULTS
-from simharness.search.program_report import IGNORED_KINDS, ignored_errors
 from simharness.simulator.engine.records import EventRecord, MutationRecord, Record
+from simharness.simulator.plugins.hooks import Hook
 from simharness.simulator.plugins.registry import assertion_table
-from simharness.simulator.process_formats.interactions import interaction_of
-from simharness.simulator.process_formats.service_test import FAULT_INJECTED, FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.mutations import Mutation, Restart, kind_of
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import InputError
-from simharness.support.units import U64_MAX
 
 _FREE_FORM_PREFIXES: Final = ("drop:", "event:", "transition:")
 """Prefixes that any name may follow, because host kinds define their own events."""
@@ -50,10 +45,15 @@ BY_HAND: Final = "by_hand"
 
 
 def ignored_counts(counters: Mapping[str, int]) -> dict[str, int]:
-    """Return the counts of the program errors that did not fail the test, without their prefix."""
+    """Return the counts of the errors that did not fail the test, without their prefix."""
     return {
         name.removeprefix(IGNORED): occurrences for name, occurrences in counters.items() if name.startswith(IGNORED)
     }
+
+
+def ignored_lines(counts: Mapping[str, int]) -> list[str]:
+    """Return a line for each of the `ignored_counts`, the most frequent first."""
+    return [f"{counts[name]} x {name}" for name in sorted(counts, key=lambda name: (-counts[name], name))]
 
 
 def fixed_counters() -> tuple[str, ...]:
@@ -86,50 +86,30 @@ def needs_observer(kinds: Iterable[str]) -> bool:
 
 
 @dataclass
-class Block:
-    """One block of `world.faults` in a run. Its work and its mutations count until the next block begins."""
+class RunCoverage:
+    """What plugins know about the coverage of one run."""
 
-    peers: Sequence[str]
-    """The services that its faults may hit."""
-    has_work: bool
-    """Whether one of `peers` took part in an interaction. Always true if only the test function can be hit."""
-    mutations: list[MutationRecord]
-    began_ns: int
-    ended_ns: int = U64_MAX
-
-    def is_open_at(self, at_ns: int) -> bool:
-        """Return whether the test was inside the block at a time."""
-        return self.began_ns <= at_ns < self.ended_ns
+    by_hand: list[Mutation] = field(default_factory=list)
+    """The faults that the test has injected itself. They are not part of the scenario."""
+    unnoticed: list[MutationRecord] = field(default_factory=list)
+    """The applied faults that count as having had no effect, whatever the records show."""
+    blocks: list[range] = field(default_factory=list)
+    """The periods of virtual time in which the test has allowed faults. Empty if it has no such periods."""
+    ignored: Counter[str] = field(default_factory=Counter)
+    """The errors that did not fail the run, by a description that says why."""
+    goals: Goals = field(default_factory=dict)
 
 
-def blocks_of(records: Iterable[Record]) -> list[Block]:
-    """Return the blocks of a service test."""
-    blocks: list[Block] = []
-    for record in records:
-        if isinstance(record, EventRecord):
-            if record.host_id == TEST_PEER and record.event["kind"] == FAULTS_BEGAN:
-                peers, is_alone = record.event["peers"], record.event["is_alone"]
-                blocks.append(Block(peers=peers, has_work=is_alone, mutations=[], began_ns=record.virtual_time_ns))
-            elif record.host_id == TEST_PEER and record.event["kind"] == FAULTS_ENDED:
-                blocks[-1].ended_ns = record.virtual_time_ns
-            elif blocks and not blocks[-1].has_work:
-                block = blocks[-1]
-                interaction = interaction_of(record.event)
-                if interaction is not None:
-                    block.has_work = interaction.peer in block.peers or interaction.other_peer in block.peers
-        elif blocks and isinstance(record, MutationRecord):
-            blocks[-1].mutations.append(record)
-    return blocks
+COVERAGE: Final[Hook[Callable[[Sequence[Record], RunCoverage], None]]] = Hook("coverage")
+"""Adds to the coverage of a run what only a plugin can read in its records."""
 
 
-def _noticeable_mutations(records: Sequence[Record], scenario: Scenario) -> list[MutationRecord]:
-    """Return the applied mutations, without those of blocks that have no work.
-
-    A reset of an idle connection leaves a record, and so does a restart of an idle service. But they have tested nothing.
-    """
-    blocks = [] if scenario.test is None else blocks_of(records)
-    unnoticed = [record for block in blocks if not block.has_work for record in block.mutations]
-    return [record for record in records if isinstance(record, MutationRecord) and record not in unnoticed]
+def coverage_of(records: Sequence[Record], scenario: Scenario) -> RunCoverage:
+    """Ask the plugins of a scenario about its run."""
+    coverage = RunCoverage()
+    for add_coverage in COVERAGE.of_scenario(scenario):
+        add_coverage(records, coverage)
+    return coverage
 
 
 def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verdict], effects: Effects) -> Counter[str]:
@@ -142,26 +122,21 @@ def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verd
     for verdict in verdicts:
         prefix = INCONCLUSIVE if verdict.outcome == "Inconclusive" else DECIDED
         counts[f"{prefix}{verdict.kind}"] += 1
-    by_hand = faults_by_hand(records, scenario)
-    effects.complete(events, (*scenario_faults(records, scenario), *by_hand))
+    coverage = coverage_of(records, scenario)
+    counts.update({f"{IGNORED}{name}": occurrences for name, occurrences in coverage.ignored.items()})
+    by_hand = coverage.by_hand
+    effects.blocks = coverage.blocks
+    effects.complete(events, (*scenario_faults(records, scenario, coverage), *by_hand))
     effects.effective = [fault for fault in effects.mutations if FAULTS[fault.kind].effect(fault, effects) > 0]
     counts.update(fault.kind for fault in effects.effective)
     counts[BY_HAND] = sum(fault in by_hand and fault.kind not in ENDS for fault in effects.effective)
     return +counts  # drops the zeros
 
 
-def faults_by_hand(records: Sequence[Record], scenario: Scenario) -> list[Mutation]:
-    """Return the faults that a service test has injected itself, as with `world.inject` or `world.kill`."""
-    if scenario.test is None:
-        return []
-    events = (record.event for record in records if type(record) is EventRecord and record.host_id == TEST_PEER)
-    return [msgspec.convert(event["fault"], Mutation) for event in events if event["kind"] == FAULT_INJECTED]
-
-
-def scenario_faults(records: Sequence[Record], scenario: Scenario) -> tuple[Mutation, ...]:
+def scenario_faults(records: Sequence[Record], scenario: Scenario, coverage: RunCoverage) -> tuple[Mutation, ...]:
     """Return the scenario's faults that the run applied, first the timed and then the triggered ones."""
-    noticeable = _noticeable_mutations(records, scenario)
-    by_hand = faults_by_hand(records, scenario)
+    noticeable = [item for item in records if isinstance(item, MutationRecord) and item not in coverage.unnoticed]
+    by_hand = coverage.by_hand
     # A record's index points into `scenario.mutations`, or is negative if it arose during the run.
     scheduled = [record.mutation for record in noticeable if record.index >= 0]
     unscheduled = [record.mutation for record in noticeable if record.index < 0 and record.mutation not in by_hand]
@@ -188,7 +163,4 @@ def _count_events(events: Sequence[EventRecord]) -> Counter[str]:
             counts[f"transition:{event['from']}->{event['to']}:{event['reason']}"] += 1
         elif "probe_kind" in event:
             counts[f"event:{kind}:{event['probe_kind']}"] += 1
-    if any(counts[f"event:{kind}"] for kind in IGNORED_KINDS):
-        for name, occurrences in ignored_errors((record.host_id, record.event) for record in events).items():
-            counts[f"{IGNORED}{name}"] = occurrences
     return counts

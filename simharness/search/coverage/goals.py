@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 
 class GoalKind(StrEnum):
-    """The kinds of goals. `vacuity` has the message for each."""
+    """The kinds of goals. `vacuity` has their messages. The driver of a service test may add kinds, and words some itself."""
 
     CLAIM = auto()
     """The test has at least one assertion, so it is able to fail."""
@@ -46,22 +46,17 @@ class GoalKind(StrEnum):
     """The search injects a fault into a service test. Faults that the test injects itself do not count."""
     WORK = auto()
     """A block of a service test has work that a fault could disturb."""
-    STATE = auto()
-    """A request of a consistency check succeeds and changes the state."""
-    REQUEST = auto()
-    """One particular request of a consistency check, which should write, changes the state."""
-    OVERLAP = auto()
-    """A server of a consistency check handles two requests at once."""
-    TRIAL = auto()
-    """A consistency check runs a trial."""
     PROGRAM = auto()
     """A program meets one of its `sometimes` or `reachable` assertions. A miss only warns, since another test may meet it."""
+    WARNING = auto()
+    """Never reached. Its subject is a limit of the run that a Pass must mention."""
 
 
 class Goal(NamedTuple):
     """One goal, such as that the event `Deposited` occurs."""
 
-    kind: GoalKind
+    kind: str
+    """A `GoalKind`, or a key of `DriverKind.goal_messages`."""
     subject: str = ""
     """What the goal is about, such as the name of an event. Empty if it concerns the whole test."""
     reason: str = ""
@@ -79,13 +74,13 @@ class Goal(NamedTuple):
         reason = ""
         if kind == GoalKind.REASON:
             subject, _, reason = subject.partition("\n")
-        return cls(GoalKind(kind), subject, reason)
+        return cls(kind, subject, reason)
 
 
 Goals = dict[Goal, bool]
 """Whether each goal is reached."""
 
-KEY_PATTERN: Final = f"^({'|'.join(GoalKind)}):"
+KEY_PATTERN: Final = "^[a-z]+:"
 CLAIM: Final = Goal(GoalKind.CLAIM)
 EFFECT: Final = Goal(GoalKind.EFFECT)
 INJECTED: Final = Goal(GoalKind.INJECTED)

@@ -12,13 +12,12 @@ from typing import Final
 
 import msgspec
 
-from simharness.search.coverage.counters import blocks_of
-from simharness.search.coverage.fault_coverage import counted
 from simharness.search.faults.effects import Effects, LeaderChange
-from simharness.simulator.process_formats.service_test import TEST_PEER
+from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.scenario.fault_ends import target_of
 from simharness.simulator.scenario.mutations import Cut, LinkMutation, Mutation
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.safe_repr import counted
 
 _NETWORK: Final = "network"
 """The target of a fault that names no peer or relay."""
@@ -69,7 +68,7 @@ class Hits(msgspec.Struct, kw_only=True):
         faults = [fault for fault in effects.effective if not fault.is_end(scenario)]
         for fault in faults:
             self._add_hit(fault, _targets_of(fault, scenario), _leader_at(fault.at_ns, effects.leaders))
-        counts = [sum(block.is_open_at(fault.at_ns) for fault in faults) for block in blocks_of(effects.events)]
+        counts = [sum(fault.at_ns in block for fault in faults) for block in effects.blocks]
         self.by_block = [total + count for total, count in zip_longest(self.by_block, counts, fillvalue=0)]
         if effects.leaders:
             self.leader = self.leader or Leadership()
@@ -157,7 +156,7 @@ class Hits(msgspec.Struct, kw_only=True):
 
 def _targets_of(fault: Mutation, scenario: Scenario) -> list[str]:
     """Return what a fault was aimed at. The test peer counts only if the fault names nothing else."""
-    test_peer = None if scenario.test is None else TEST_PEER
+    test_peer = None if scenario.test is None else driver_kind().peer
     for names in (_aim_of(fault), fault.peers_hit()):
         if targets := [name for name in dict.fromkeys(names) if name != test_peer]:
             return targets

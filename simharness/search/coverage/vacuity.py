@@ -7,8 +7,8 @@ what was never exercised. A goal that is absent from a mapping does not apply to
 
 For example, "at most 3 `Elected` events" has the goal `Goal(GoalKind.EVENT, "Elected")`. An example
 without elections maps it to False, and a single example that maps it to True satisfies it for the
-whole search. A missed goal makes the search Inconclusive, unless it is a program's own. Each
-`GoalKind` needs an entry in `_MESSAGES`, where `{}` stands for the goal's subject.
+whole search. A missed goal makes the search Inconclusive, unless it only warns. Each kind
+needs an entry in `_MESSAGES` or in `DriverKind.goal_messages`, where `{}` stands for the goal's subject.
 
 *Counters* are the totals of a run, keyed by a fault kind (`partition`) or by a prefixed name
 (`event:Elected`). A fault is counted only if it had an effect, as `counters` defines it.
@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from difflib import get_close_matches
 from typing import Final
 
-from simharness.search.coverage.counters import BY_HAND, blocks_of, scenario_faults
+from simharness.search.coverage.counters import BY_HAND, RunCoverage, coverage_of, scenario_faults
 from simharness.search.coverage.goals import CLAIM, EFFECT, INJECTED, WORK, Goal, GoalKind, Goals
 from simharness.search.declared_assertions import Declared
 from simharness.search.faults.allowed import ENDS, Faults
@@ -28,10 +28,9 @@ from simharness.simulator.checks.counts import EventCount, EventRate
 from simharness.simulator.checks.histories.operations import INVOKE, read_operations
 from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.checks.typo_hint import recordable_event_kinds
-from simharness.simulator.engine.records import ENGINE_EVENTS, OPERATION, EventRecord
+from simharness.simulator.engine.records import OPERATION, EventRecord
 from simharness.simulator.hosts.kind import KindRegistry
-from simharness.simulator.process_formats.program_events import PROGRAM_GOAL
-from simharness.simulator.process_formats.service_test import EVENTS_READ
+from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.mutations import PeerKill, PeerSlow, ProcessExit, ProcessSignal, kind_of
@@ -40,7 +39,8 @@ from simharness.simulator.scenario.scenario import Scenario
 _FAULTS_WITH_HIDDEN_EFFECTS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
 """These count as soon as they are applied, because their effect inside a process may leave no record."""
 _HISTORY_CHECKS: Final = ("linearizable", "sequentially_consistent")
-_MESSAGES: Final = {
+_ONLY_WARN: Final = (GoalKind.PROGRAM, GoalKind.WARNING)
+_MESSAGES: Final[Mapping[str, str]] = {
     GoalKind.CLAIM: "there is no assertion: set `assertions`, or write `assert` in a rule or an invariant",
     GoalKind.STEP: "{} never ran, so its `assert` tested nothing. Check its precondition and its bundles, or run more examples",
     GoalKind.ANSWER: (
@@ -55,7 +55,6 @@ _MESSAGES: Final = {
     GoalKind.ASSERTION: "every verdict of {} is Inconclusive",
     GoalKind.TEMPLATE: "{} gave no assertion in any example. It needs peers of its kind, a quiet phase (`quiet_ms`) or its fault",
     GoalKind.EVENT: "no {} occurred in any example, so its upper bound tested nothing. Use `max = 0` if it must never occur",
-    GoalKind.READ: "the test reads the events {}, which occur in no example. Use `world.never` if they must never occur",
     GoalKind.NAME: "no host records {}. Correct the name, or add it to the `event_kinds` of the host kind",
     GoalKind.PEER: "faults are limited to {}, which no example has. Correct `peers` of the faults",
     GoalKind.FAULT: (
@@ -67,28 +66,8 @@ _MESSAGES: Final = {
         "Correct it, or remove it to have the leader guessed"
     ),
     GoalKind.EFFECT: "no fault had an effect in any example. Choose faults that hit what the hosts do, or run more examples",
-    GoalKind.INJECTED: "no fault was injected in any example. Put more of the work inside `world.faults`, or run more examples",
-    GoalKind.STATE: (
-        "no HTTP request inside `world.check_consistency` succeeded and changed the state. Check their answers and `ignore`. "
-        "State outside of `sim.postgres`, `sim.mariadb` and SQLite needs `observe=`. "
-        "To test a command, start it with `world.run`"
-    ),
-    GoalKind.REQUEST: (
-        "{} never succeeded and changed the state, so it was not tested. Check its login and its data. "
-        "If it changes other state, add `observe=`. If it need not write, list it in `allow_no_effect=`"
-    ),
-    GoalKind.OVERLAP: (
-        "{} answered no other request during a write, so no race was possible. Give it threads, workers or replicas, "
-        "as in `gunicorn --threads 2`. If it is deployed like this, pass `races=False`"
-    ),
-    GoalKind.TRIAL: (
-        "`world.check_consistency` ran no trial: the first example only records the requests. Run more examples"
-    ),
     GoalKind.PROGRAM: "no example met {}",
-    GoalKind.WORK: (
-        "no `world.faults` block had work in any example: the services that it may hit had no request, "
-        "and changed no file. So no fault tested anything. Move the work into the block"
-    ),
+    GoalKind.WARNING: "{}",
 }
 _ZERO_COUNTERS: Final = {
     "precondition": "every verdict of {} is Inconclusive",
@@ -117,7 +96,7 @@ def add_goals(total: Goals, goals: Mapping[Goal, bool]) -> None:
 
 def missed_goals(total: Mapping[Goal, bool], examples: int = _FEW_EXAMPLES) -> list[str]:
     """Return a message, with a remedy, for each goal that none of the `examples` has reached."""
-    missed = [goal for goal, is_reached in total.items() if not is_reached and goal.kind is not GoalKind.PROGRAM]
+    missed = [goal for goal, is_reached in total.items() if not is_reached and goal.kind not in _ONLY_WARN]
     messages = []
     if EFFECT in missed or INJECTED in missed:
         # If we know why the faults did nothing, report that cause instead.
@@ -128,21 +107,26 @@ def missed_goals(total: Mapping[Goal, bool], examples: int = _FEW_EXAMPLES) -> l
             missed = other_goals
             messages.append(_TOO_SHORT.format("1 example" if examples == 1 else f"{examples} examples"))
 
-    occurred = [goal.subject for goal, is_reached in total.items() if is_reached and goal.kind is GoalKind.READ]
+    occurred = [goal.subject for goal, is_reached in total.items() if is_reached and goal.kind == GoalKind.READ]
     for goal in missed:
-        message = _MESSAGES[goal.kind].format(goal.subject)
-        if goal.kind is GoalKind.READ:
+        message = _message_of(goal)
+        if goal.kind == GoalKind.READ:
             message += _suggestion(goal.subject, occurred)
-        elif goal.kind is GoalKind.ASSERTION:
+        elif goal.kind == GoalKind.ASSERTION:
             message += f": {why_inconclusive(total, goal.subject)}"
         messages.append(message)
     return messages
 
 
+def _message_of(goal: Goal) -> str:
+    messages = _MESSAGES if goal.kind in _MESSAGES else driver_kind().goal_messages
+    return messages.get(goal.kind, f"no example reached the goal {goal.kind} {{}}").format(goal.subject)
+
+
 def missed_program_goals(total: Mapping[Goal, bool]) -> list[str]:
-    """Return a warning for each goal that a program has declared, and that no example has reached."""
-    missed = [goal for goal, is_reached in total.items() if not is_reached and goal.kind is GoalKind.PROGRAM]
-    return [_MESSAGES[goal.kind].format(goal.subject) for goal in sorted(missed)]
+    """Return a warning for each goal that only warns, and that no example has reached."""
+    missed = [goal for goal, is_reached in total.items() if not is_reached and goal.kind in _ONLY_WARN]
+    return [_message_of(goal) for goal in sorted(missed)]
 
 
 def why_inconclusive(total: Mapping[Goal, bool], assertion: str) -> str:
@@ -150,7 +134,7 @@ def why_inconclusive(total: Mapping[Goal, bool], assertion: str) -> str:
 
     `assertion` is a kind of assertion, with or without its arguments in parentheses.
     """
-    explanations = [goal for goal in total if goal.kind is GoalKind.REASON]
+    explanations = [goal for goal in total if goal.kind == GoalKind.REASON]
     reasons = [goal.reason for goal in explanations if assertion in (goal.subject, goal.subject.partition("(")[0])]
     return "; ".join(reasons[:_MAX_REASONS])
 
@@ -215,15 +199,12 @@ def goals_of_faults(faults: Faults, start: FaultState) -> Goals:
 
 
 def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, bool], kinds: KindRegistry) -> Goals:
-    """Return the goals of an example: those that its property has `declared`, and those of its programs and assertions."""
+    """Return the goals of an example: those that its property has `declared`, and those of plugins and assertions."""
     goals = {**declared, CLAIM: bool(run.verdicts) or declared.get(CLAIM, False)}
+    coverage = coverage_of(run.records, run.scenario)
     if EFFECT in goals:
-        goals[EFFECT] = _has_effect(run, counters)
-    if INJECTED in goals:
-        goals[WORK] = any(block.has_work for block in blocks_of(run.records))
-    if counters.get(f"event:{PROGRAM_GOAL}"):
-        for event in run.trace.of_kind(PROGRAM_GOAL):
-            add_goals(goals, {Goal(GoalKind.PROGRAM, event.event["goal"]): event.event["is_reached"]})
+        goals[EFFECT] = _has_effect(run, counters, coverage)
+    add_goals(goals, coverage.goals)
     for assertion, verdict in zip(run.scenario.assertions, run.verdicts, strict=True):
         decided = _verdict_goal(assertion, run.scenario)
         add_goals(goals, {decided: verdict.outcome != "Inconclusive"})
@@ -236,26 +217,14 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
     return goals
 
 
-def _has_effect(run: Run, counters: Mapping[str, int]) -> bool:
+def _has_effect(run: Run, counters: Mapping[str, int], coverage: RunCoverage) -> bool:
     """Return whether one of the scenario's faults had an effect, ignoring those that a test injects itself."""
     effective = sum(counters.get(kind, 0) for kind in FAULTS if kind not in ENDS)
     if effective > counters.get(BY_HAND, 0):
         return True
-    return any(isinstance(fault, _FAULTS_WITH_HIDDEN_EFFECTS) for fault in scenario_faults(run.records, run.scenario))
-
-
-def goals_of_reads(run: Run) -> Goals:
-    """Return whether each event kind that a service test reads has occurred.
-
-    An assertion about all items of an empty list holds for any code. Kinds that occurred without
-    being read are included too: another example may read them, and they serve as suggestions for
-    misspelt names.
-    """
-    events = [record.event for record in run.records if isinstance(record, EventRecord)]
-    read = {Goal(GoalKind.READ, event["of"]): False for event in events if event["kind"] == EVENTS_READ}
-    kinds = dict.fromkeys(event["kind"] for event in events)
-    # `world.events` does not return the events of the engine.
-    return read | {Goal(GoalKind.READ, kind): True for kind in kinds if kind not in ENGINE_EVENTS}
+    return any(
+        isinstance(fault, _FAULTS_WITH_HIDDEN_EFFECTS) for fault in scenario_faults(run.records, run.scenario, coverage)
+    )
 
 
 def _goals_of_history(run: Run) -> Goals:

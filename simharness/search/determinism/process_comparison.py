@@ -22,8 +22,10 @@ from simharness.search.determinism.shared_state import shared_state
 from simharness.simulator.bundle.diff import first_divergence
 from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.engine.execution import Limits
+from simharness.simulator.plugins.external_peers import (
+    external_peers,
+)
 from simharness.simulator.plugins.registry import KINDS, Kinds, kinds_only_this_process_knows
-from simharness.simulator.process_formats.program_events import PROCESS_KINDS
 from simharness.simulator.run import Run, simulate
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.emit import emit
@@ -98,7 +100,7 @@ def compare_processes(
             that only prepare this one, such as the serial runs of a consistency check.
     """
     has_own_hosts = uses_own_hosts(scenario)
-    if not has_own_hosts and all(peer.kind not in PROCESS_KINDS for peer in scenario.peers):
+    if not has_own_hosts and not external_peers(scenario):
         return Comparison()
     if has_own_hosts and (names := ", ".join(fixtures)):
         return Comparison(left_out=f"{_NOT_COMPARED}: a new process would run without the fixture {names}")

@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from simharness.simulator.checks.evaluation import StreamingEvaluator
+from simharness.simulator.checks.event_router import decoded_event
 from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.engine.records import Record
-from simharness.simulator.process_formats.program_events import as_logged
 from simharness.simulator.run import in_bundle_order
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.checks import Event, Trace
@@ -92,6 +92,6 @@ class SafetyMonitor:
             new_records = in_bundle_order(self._records).events
             events.clear()
         for number, record in enumerate(new_records, len(events)):
-            event = as_logged(record.kind_tag, record.event)
+            event = decoded_event(record.kind_tag, record.event)
             events.append(Event(number, record.virtual_time_ns, record.host_id, str(event.get("kind")), event))
         return bool(new_records)

@@ -19,6 +19,8 @@ from typing import Final
 
 import msgspec
 
+from simharness.processes.shared.interactions import Site
+from simharness.processes.shared.program_events import PROGRAM_STALLED
 from simharness.search.coverage.goals import Goals
 from simharness.search.coverage.vacuity import goals_of_templates
 from simharness.search.declared_assertions import Declared, bind_assertions, deadline_ns, with_named_checks
@@ -33,8 +35,6 @@ from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits, Termin
 from simharness.simulator.engine.records import OPERATION, MutationRecord, Record, requested_events
 from simharness.simulator.hosts.host import Answer, Host
 from simharness.simulator.hosts.kind import KindRegistry
-from simharness.simulator.process_formats.interactions import Site
-from simharness.simulator.process_formats.program_events import PROGRAM_STALLED
 from simharness.simulator.run import MemorySink, Run, engine_for, kinds_of, simulate
 from simharness.simulator.scenario.assertions import Assertion, worst_outcome
 from simharness.simulator.scenario.mutations import Mutation, Triggered

@@ -74,6 +74,8 @@ class Effects:
         self.events: Sequence[EventRecord] = ()
         self.drops: Sequence[EventRecord] = ()
         self.mutations: Sequence[Mutation] = ()
+        self.blocks: Sequence[range] = ()
+        """As in `RunCoverage`. `count` in `coverage/counters.py` sets it."""
         self.effective: Sequence[Mutation] = ()
         """Those of `mutations` that had an effect. `count` in `coverage/counters.py` sets it."""
 

@@ -16,6 +16,12 @@ from typing import Any, Final, NamedTuple, TypedDict, Unpack, get_args
 import msgspec
 from hypothesis import strategies as st
 
+from simharness.processes.shared.program_events import (
+    PROCESS_KINDS,
+    PROGRAM_SOCKET_FAULT,
+    PROGRAM_STALLED,
+    PROGRAM_SYNC_DELAYED,
+)
 from simharness.search.draws._hypothesis import composite
 from simharness.search.draws.numbers import pick
 from simharness.search.faults.allowed import Faults, Ints, durations_up_to
@@ -39,12 +45,6 @@ from simharness.search.faults.strategies import (
 )
 from simharness.simulator.disk.corruption import FILE_CORRUPTED
 from simharness.simulator.hosts.kind import Kind
-from simharness.simulator.process_formats.program_events import (
-    PROCESS_KINDS,
-    PROGRAM_SOCKET_FAULT,
-    PROGRAM_STALLED,
-    PROGRAM_SYNC_DELAYED,
-)
 from simharness.simulator.scenario.fault_arguments import checked_kinds, checked_outage_ms
 from simharness.simulator.scenario.mutations import (
     FAULT_TYPES,

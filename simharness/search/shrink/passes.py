@@ -26,6 +26,7 @@ from msgspec.structs import replace
 from simharness.search.shrink.signature import counts_program_failures
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.checks.evaluation import StreamingEvaluator
+from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.rng.streams import Stream
 from simharness.simulator.scenario.assertions import Assertion, ReplayingAssertion
 from simharness.simulator.scenario.fault_ends import target_of
@@ -318,7 +319,7 @@ def after_requests(scenario: Scenario) -> Iterator[Scenario]:
 
     A pause after a reply delays only the next request, so the test needs two. After the request, one is enough.
     """
-    services = scenario.test.service_by_peer() if scenario.test else {}
+    services = driver_kind().groups(scenario) if scenario.test else {}
     kinds = {peer.id: peer.kind for peer in scenario.peers}
     for site, nth in dict.fromkeys((entry.after.site, entry.after.nth) for entry in scenario.triggered):
         if site is None or site.type != "reply":

@@ -13,6 +13,7 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from simharness.search.shrink import passes
+from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.scenario.mutations import (
     Mutation,
     Triggered,
@@ -69,7 +70,7 @@ def have_same_role(scenario: Scenario, peer: str, other: str, fault_targets: Col
 
 def _peers_by_role(scenario: Scenario, fault_targets: Collection[str]) -> dict[_Role, list[str]]:
     roles: dict[_Role, list[str]] = {}
-    services = scenario.test.service_by_peer() if scenario.test else {}
+    services = driver_kind().groups(scenario) if scenario.test else {}
     for peer in scenario.peers:
         role = _Role(peer.kind, is_named_target=peer.id in fault_targets, service=services.get(peer.id))
         roles.setdefault(role, []).append(peer.id)

@@ -27,7 +27,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.search.shrink import passes, plan_steps, resampling, single_stalls
+from simharness.processes.faults import single_stalls
+from simharness.search.shrink import passes, plan_steps, resampling
 from simharness.search.shrink.candidate_runs import CandidateRunner, ShrinkBudget
 from simharness.search.shrink.origin import Candidate, Origin
 from simharness.search.shrink.plan_steps import PlanStep
@@ -43,7 +44,10 @@ from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
 from simharness.simulator.hosts.kind import KindRegistry
-from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND, PROCESS_KINDS
+from simharness.simulator.plugins.external_peers import (
+    are_all_external,
+    may_use_snapshots,
+)
 from simharness.simulator.run import kinds_of
 from simharness.simulator.scenario.assertions import Assertion, ReplayingAssertion
 from simharness.simulator.scenario.scenario import Scenario, faults_of
@@ -189,13 +193,13 @@ class Shrinker:
     def confirm(self) -> None:
         """Check that the result also fails in a cold run, which is how its file will be replayed.
 
-        Candidates with executables may have started from a snapshot of their processes instead.
+        Candidates with external hosts may have started from a snapshot instead.
 
         Raises:
             InputError: If that run does not have the failure.
         """
         scenario = self.best.scenario
-        if not self._is_nondeterminism and any(peer.kind == EXECUTABLE_KIND for peer in scenario.peers):
+        if not self._is_nondeterminism and may_use_snapshots(scenario):
             cold = self._runner.run(scenario)
             if cold is None or cold.signature != self.failure.signature:
                 raise InputError(file=scenario.name, field="(run)", rule=NOT_CONFIRMED)
@@ -439,10 +443,9 @@ class Shrinker:
 
 def _suits_workers(scenario: Scenario, origin: Origin) -> bool:
     """Tell whether runs are slow enough for workers, and do not depend on the state of this process."""
-    has_only_processes = all(peer.kind in PROCESS_KINDS for peer in scenario.peers)
     # Replaying steps runs the user's code in this process, and takes as long as the run itself.
     has_steps = bool(origin.steps) or any(isinstance(claim, ReplayingAssertion) for claim in scenario.assertions)
-    return has_only_processes and not has_steps
+    return are_all_external(scenario) and not has_steps
 
 
 def _matching_assertions(failure: Reproduction, assertions: Sequence[Assertion], scenario: Scenario) -> list[Assertion]:

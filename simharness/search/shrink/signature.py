@@ -24,7 +24,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from simharness.search.service_rules.fault_blocks import BLOCK_EVENTS, forbidden_faults
+from simharness.processes.shared.program_events import PROGRAM_STALLED
 from simharness.simulator.bundle.event_encoding import snapshot_object
 from simharness.simulator.checks.claims import RULES_HOLD
 from simharness.simulator.checks.counts import EventCount
@@ -33,8 +33,9 @@ from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.engine.engine import Engine
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits, Termination
 from simharness.simulator.engine.records import EventRecord, Record, SnapshotRecord
+from simharness.simulator.hosts.external import PROGRAM_FAILED
 from simharness.simulator.hosts.kind import KindRegistry
-from simharness.simulator.process_formats.program_events import PROGRAM_FAILED, PROGRAM_STALLED
+from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.rng.streams import RedrawnRoot
 from simharness.simulator.run import engine_for
 from simharness.simulator.scenario.assertions import Assertion, Verdict
@@ -98,7 +99,7 @@ class Reproduction(NamedTuple):
     identity: Identity | None = None
     """The identity of the failed assertion; None for an abort."""
     has_forbidden_fault: bool = False
-    """Whether a fault has occurred that its block of `world.faults` does not allow."""
+    """Whether a fault has occurred that the scenario's test does not allow."""
     label: str = ""
     """Its name in the header of a file; see `failure_label`."""
 
@@ -185,8 +186,10 @@ def first_failure(
     try:
         # Hosts save time by not building events that nothing reads. None asks for all events.
         wanted = watcher.evaluator.wanted_events()
-        if wanted is not None:
-            wanted = wanted | {PROGRAM_STALLED} | BLOCK_EVENTS
+        if scenario.test is not None:
+            wanted = None
+        elif wanted is not None:
+            wanted = wanted | {PROGRAM_STALLED}
         engine = engine_for(scenario, kinds, watcher, evaluator=watcher, root=root, limits=limits, wanted_events=wanted)
         end = drive(engine)
     except EngineAbort as abort:
@@ -199,7 +202,7 @@ def first_failure(
             aimed=() if engine is None else engine.aimed_triggers(),
             stalls=tuple(watcher.stalls),
             label=abort_label(abort, scenario),
-            has_forbidden_fault=any(forbidden_faults(scenario, watcher.block_events, at_ns)),
+            has_forbidden_fault=watcher.has_forbidden_fault(at_ns),
         )
     return _first_failed_assertion(scenario, watcher, engine, end)
 
@@ -236,7 +239,7 @@ def _first_failed_assertion(
         aimed=engine.aimed_triggers(),
         stalls=tuple(watcher.stalls),
         identity=identity_of(assertion, scenario),
-        has_forbidden_fault=any(forbidden_faults(scenario, watcher.block_events, end.at_ns)),
+        has_forbidden_fault=watcher.has_forbidden_fault(end.at_ns),
         label=label,
     )
 
@@ -257,12 +260,14 @@ class _FailureWatcher:
         self.first_failed: int | None = None
         """The index of the first assertion that failed during the run. Once set, it never changes."""
         self.stalls: list[EventRecord] = []
-        self.block_events: list[EventRecord] = []
+        self._scenario = scenario
+        self._test_events: list[EventRecord] = []
+        """All events of a service test, from which its driver learns which faults are allowed."""
         self.program_failures: dict[str, Mapping[str, Any]] = {}
         """The `ProgramFailed` events, keyed as a verdict's evidence refers to them."""
 
     def write_record(self, record: Record) -> None:
-        """Store only the failures and the stalls of programs, and the events of fault blocks."""
+        """Store only the failures and the stalls of programs, and the events of a service test."""
         if type(record) is SnapshotRecord:
             snapshot_object(record)  # aborts as a bundle does, even if no assertion reads the snapshot
         elif type(record) is EventRecord:
@@ -271,8 +276,13 @@ class _FailureWatcher:
                 self.program_failures[f"record:{record.sequence}"] = record.event
             elif kind == PROGRAM_STALLED:
                 self.stalls.append(record)
-            elif kind in BLOCK_EVENTS:
-                self.block_events.append(record)
+            if self._scenario.test is not None:
+                self._test_events.append(record)
+
+    def has_forbidden_fault(self, end_ns: int) -> bool:
+        """Tell whether a fault has occurred that the scenario's test does not allow."""
+        scenario = self._scenario
+        return scenario.test is not None and any(driver_kind().forbidden_faults(scenario, self._test_events, end_ns))
 
     def all_final(self, now_ns: int) -> bool:
         """Tell the engine whether it may stop, which is once an assertion has failed.

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import asdict
 
-from simharness.search.shrink import single_stalls
+from simharness.processes.faults import single_stalls
 from simharness.search.shrink.origin import Candidate
 from simharness.simulator.scenario.mutations import mutation_of
 from simharness.simulator.scenario.scenario import faults_of

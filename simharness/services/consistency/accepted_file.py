@@ -25,8 +25,9 @@ import msgspec
 import tomli_w
 from msgspec.structs import replace
 
+from simharness.services.consistency.formats import Difference
+from simharness.services.shared.service_table import ConsistencyTrial
 from simharness.simulator.bundle.files import write_file
-from simharness.simulator.process_formats.consistency import ConsistencyTrial, Difference
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import printable
 

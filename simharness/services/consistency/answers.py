@@ -23,9 +23,9 @@ from urllib.parse import unquote
 
 from simharness.processes.protocols import http
 from simharness.processes.shared.table_changes import TableRow
+from simharness.services.consistency.formats import NO_ANSWER, AnswerDifference
 from simharness.services.consistency.masks import Mask
-from simharness.services.shared.consistency_script import TRY_LATER, HttpAnswer, HttpRequest, is_failure, is_success
-from simharness.simulator.process_formats.consistency import NO_ANSWER, AnswerDifference
+from simharness.services.consistency.script import TRY_LATER, HttpAnswer, HttpRequest, is_failure, is_success
 
 _MAX_BODY_BYTES: Final = 200_000
 """A longer body is compared by its hash."""

@@ -18,13 +18,24 @@ from typing import Any, Final
 
 import msgspec
 
+from simharness.processes.shared.program_events import IS_VIOLATION, Excuse
+from simharness.processes.shared.service_events import (
+    FAULTS_BEGAN,
+    INCONSISTENCY,
+    STATE_COMPARED,
+    TEST_PEER,
+    TEST_REJECTED,
+    TEST_RETURNED,
+    Rejection,
+)
 from simharness.processes.shared.table_changes import State
-from simharness.search.findings.exact_differences import can_be_accepted, error_subject
+from simharness.services.consistency.findings.exact_differences import can_be_accepted, error_subject
+from simharness.services.consistency.formats import ACCEPTED_ERROR, Inconsistency
 from simharness.services.consistency.observation import Observation, StateRead, UnhandledError, visits_in
 from simharness.services.consistency.oracle import Oracle
 from simharness.services.consistency.request_recorder import RequestRecorder
+from simharness.services.consistency.script import CHECK, HttpRequest, Pacing, Script, is_failure
 from simharness.services.consistency.states import matching_patterns, without_ignored
-from simharness.services.shared.consistency_script import CHECK, HttpRequest, Pacing, Script, is_failure
 from simharness.services.shared.world_requests import (
     BeginCheck,
     CheckRequest,
@@ -36,26 +47,8 @@ from simharness.services.shared.world_requests import (
     StateReply,
 )
 from simharness.simulator.engine.records import EventRecord, Record
+from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
 from simharness.simulator.hosts.host import Send
-from simharness.simulator.process_formats.consistency import (
-    ACCEPTED_ERROR,
-    INCONSISTENCY,
-    STATE_COMPARED,
-    Inconsistency,
-)
-from simharness.simulator.process_formats.program_events import (
-    IS_VIOLATION,
-    PROGRAM_ERROR_TOLERATED,
-    PROGRAM_FAILED,
-    Excuse,
-)
-from simharness.simulator.process_formats.service_test import (
-    FAULTS_BEGAN,
-    TEST_PEER,
-    TEST_REJECTED,
-    TEST_RETURNED,
-    Rejection,
-)
 from simharness.support.run_context.process_snapshots import ask_for_snapshot
 
 MAX_READS: Final = 4

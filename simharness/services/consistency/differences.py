@@ -15,10 +15,10 @@ from typing import Any
 
 from simharness.processes.shared.table_changes import State, TableChanges, TableRow
 from simharness.services.consistency.compared_form import ABSENT, Masker, encodable, shown, shown_columns, shown_key
+from simharness.services.consistency.formats import RowDifference
 from simharness.services.consistency.masks import Noise
 from simharness.services.consistency.renaming import ComparedState, wrong_links
 from simharness.services.consistency.states import UNCHANGED, RowChange, canonical_text, row_changes
-from simharness.simulator.process_formats.consistency import RowDifference
 
 
 def unstable_tables(first: State, second: State, masks: Collection[Noise]) -> list[str]:

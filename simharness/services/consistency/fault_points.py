@@ -17,15 +17,15 @@ There are three tests for a write:
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from simharness.search.coverage.fault_variant import FaultVariant
-from simharness.search.findings.trial_log import table_name
+from simharness.processes.shared.interactions import Interaction, RequestEffect, Site
+from simharness.services.consistency.findings.trial_log import table_name
 from simharness.services.consistency.observation import Observation, Visit
 from simharness.services.consistency.order import Order
+from simharness.services.consistency.script import CheckOptions, Pacing
 from simharness.services.consistency.serial_runs import SerialRuns
+from simharness.services.faults.fault_variant import FaultVariant
 from simharness.services.faults.variant_faults import faults_for, variants_at
-from simharness.services.shared.consistency_script import CheckOptions, Pacing
-from simharness.simulator.process_formats.consistency import Disturbance, TrialFault
-from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
+from simharness.services.shared.service_table import Disturbance, TrialFault
 from simharness.simulator.scenario.mutations import Triggered
 from simharness.support.units import NS_PER_MS
 

@@ -7,9 +7,9 @@ from simharness.processes.protocols import http
 from simharness.services.consistency.answers import answer_text, is_server_error, redirects_to_login
 from simharness.services.consistency.fault_points import compared_writes, hold_points
 from simharness.services.consistency.order import Order
+from simharness.services.consistency.script import HttpAnswer, HttpRequest, is_success
 from simharness.services.consistency.serial_runs import SerialRuns
-from simharness.services.shared.consistency_script import HttpAnswer, HttpRequest, is_success
-from simharness.simulator.process_formats.consistency import ConsistencyTrial
+from simharness.services.shared.service_table import ConsistencyTrial
 
 
 def has_effect(runs: SerialRuns, position: int) -> bool:

@@ -18,11 +18,11 @@ with its request by their numbers: the nth reply of a site is taken to answer th
 
 from collections.abc import Sequence
 
+from simharness.processes.shared.service_events import TEST_PEER
 from simharness.services.consistency.fault_points import compared_visits, fault_points
 from simharness.services.consistency.observation import Visit
 from simharness.services.consistency.serial_runs import SerialRuns
-from simharness.simulator.process_formats.consistency import Disturbance, TrialFault
-from simharness.simulator.process_formats.service_test import TEST_PEER
+from simharness.services.shared.service_table import Disturbance, TrialFault
 
 
 def first_faults(runs: SerialRuns, position: int) -> list[TrialFault]:

@@ -7,14 +7,14 @@ It is also held while it opens a connection, because a client that connects on f
 
 from typing import NamedTuple
 
-from simharness.search.findings.trial_log import table_name
+from simharness.processes.shared.interactions import UNKNOWN_TABLE, Interaction, RequestEffect
 from simharness.services.consistency.fault_points import hold_points, is_sql
+from simharness.services.consistency.findings.trial_log import table_name
 from simharness.services.consistency.observation import Observation, Visit
 from simharness.services.consistency.order import Order
+from simharness.services.consistency.script import CheckOptions
 from simharness.services.consistency.serial_runs import SerialRuns
-from simharness.services.shared.consistency_script import CheckOptions
-from simharness.simulator.process_formats.consistency import TrialFault
-from simharness.simulator.process_formats.interactions import UNKNOWN_TABLE, Interaction, RequestEffect
+from simharness.services.shared.service_table import TrialFault
 
 
 class Hold(NamedTuple):

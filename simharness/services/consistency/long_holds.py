@@ -11,11 +11,11 @@ request then `fails_cleanly`, the race has not taken place, and `trial_listing.p
 from simharness.processes.protocols.sql import BEGINS
 from simharness.services.consistency.fault_points import TrialPoint, background_work_ms, hold_points, is_sql
 from simharness.services.consistency.order import Order
+from simharness.services.consistency.script import is_failure
 from simharness.services.consistency.serial_results import oracle_of
 from simharness.services.consistency.serial_runs import SerialRuns
 from simharness.services.consistency.trials import SECOND_REQUEST_DELAY_MS, hold_duration_ms, prepare
-from simharness.services.shared.consistency_script import is_failure
-from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
+from simharness.services.shared.service_table import ConsistencyTrial, TrialFault
 
 
 def long_hold_point(runs: SerialRuns, order: Order, tried: TrialFault) -> TrialPoint | None:

@@ -5,11 +5,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from simharness.processes.shared.interactions import Interaction, RequestEffect, Site, interaction_of
+from simharness.processes.shared.service_events import FAULTS_BEGAN
 from simharness.processes.shared.table_changes import State
-from simharness.services.shared.consistency_script import CheckOptions, HttpAnswer, HttpRequest
+from simharness.services.consistency.script import CheckOptions, HttpAnswer, HttpRequest
 from simharness.simulator.engine.records import EventRecord, Record
-from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site, interaction_of
-from simharness.simulator.process_formats.service_test import FAULTS_BEGAN
 from simharness.support.units import NS_PER_MS
 
 

@@ -16,11 +16,12 @@ from typing import Final, NamedTuple
 from simharness.processes.shared.table_changes import State, TableChanges
 from simharness.services.consistency.answers import Answers, SerialAnswers, response_row
 from simharness.services.consistency.differences import differences
+from simharness.services.consistency.formats import Inconsistency, RowDifference, SerialResult
 from simharness.services.consistency.masks import Noise
 from simharness.services.consistency.observation import StateRead, UnhandledError
+from simharness.services.consistency.script import HttpAnswer, is_success
 from simharness.services.consistency.states import without_ignored
-from simharness.services.shared.consistency_script import HttpAnswer, is_success
-from simharness.simulator.process_formats.consistency import Inconsistency, RowDifference, SerialResult, TrialFault
+from simharness.services.shared.service_table import TrialFault
 
 _MAX_ROWS: Final = 20
 """A finding lists this many rows for each serial order."""

@@ -3,7 +3,7 @@
 from enum import Enum, auto
 from typing import NamedTuple
 
-from simharness.simulator.process_formats.consistency import ConsistencyTrial
+from simharness.services.shared.service_table import ConsistencyTrial
 
 
 class Order(NamedTuple):

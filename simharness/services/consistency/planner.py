@@ -9,7 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from simharness.search.coverage.trial_list import CheckFindings, TrialList
+from simharness.services.consistency.trial_list import CheckFindings, TrialList
 from simharness.services.consistency.trial_queue import QueuedTrial, TrialQueue
 from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.services.faults.planner import BaselinePlanner

@@ -27,10 +27,10 @@ import networkx as nx
 
 from simharness.processes.shared.table_changes import State, TableRow
 from simharness.services.consistency.compared_form import Masked, encodable, shown, shown_columns, shown_key
+from simharness.services.consistency.formats import RowDifference
 from simharness.services.consistency.isomorphism import Colours, are_isomorphic, refine_colours
 from simharness.services.consistency.masks import MaskKind, ValuePath, unix_seconds
 from simharness.services.consistency.states import UNCHANGED, canonical_text, new_ids
-from simharness.simulator.process_formats.consistency import RowDifference
 
 _WORD: Final = re.compile(r"[\w-]{6,}")
 """A token, which may be part of a URL or a message. Shorter words are often equal by chance."""

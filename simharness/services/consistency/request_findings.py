@@ -1,11 +1,11 @@
 """Record what one request does by itself. The verdict needs that to tell whether the check could have failed."""
 
-from simharness.search.coverage.trial_list import CheckFindings
 from simharness.services.consistency.answers import answer_text
 from simharness.services.consistency.gaps import busy_services, gaps_of_request, has_effect
+from simharness.services.consistency.script import is_success
 from simharness.services.consistency.serial_runs import SerialRuns
+from simharness.services.consistency.trial_list import CheckFindings
 from simharness.services.consistency.trials import can_overlap
-from simharness.services.shared.consistency_script import is_success
 
 
 def add_request_findings(findings: CheckFindings, runs: SerialRuns, position: int) -> None:

@@ -18,9 +18,9 @@ from simharness.processes.net import segments
 from simharness.processes.net.names import ADDRESS_LENGTH
 from simharness.processes.net.segments import ACK, FIN, RST, SYN, TAG_LENGTH, Segment
 from simharness.processes.protocols import http
-from simharness.services.shared.consistency_script import HttpRequest
+from simharness.processes.shared.interactions import RequestEffect
+from simharness.services.consistency.script import HttpRequest
 from simharness.simulator.hosts.host import Send, Wire
-from simharness.simulator.process_formats.interactions import RequestEffect
 
 _UNSUPPORTED: Final = (
     (re.compile(rb"[\x14-\x17]\x03[\x00-\x04]"), "TLS. Use the server's plain HTTP port, or that behind its proxy"),

@@ -29,9 +29,7 @@ from simharness.services.consistency.masks import (
 from simharness.services.consistency.observation import Observation, StateRead
 from simharness.services.consistency.oracle import Allowed, Cell, Oracle
 from simharness.services.consistency.order import Order, Variation
-from simharness.services.consistency.serial_runs import SerialRuns
-from simharness.services.consistency.states import new_ids
-from simharness.services.shared.consistency_script import (
+from simharness.services.consistency.script import (
     CHECK,
     RETRY_PAUSES,
     Pacing,
@@ -39,7 +37,9 @@ from simharness.services.shared.consistency_script import (
     is_success,
     needs_retry,
 )
-from simharness.simulator.process_formats.consistency import ConsistencyTrial
+from simharness.services.consistency.serial_runs import SerialRuns
+from simharness.services.consistency.states import new_ids
+from simharness.services.shared.service_table import ConsistencyTrial
 from simharness.support.errors import ArgumentError
 
 

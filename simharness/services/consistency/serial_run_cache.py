@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 from simharness.services.consistency.observation import Observation
 from simharness.services.consistency.order import Order, Variation
-from simharness.services.shared.consistency_script import Pacing
-from simharness.simulator.process_formats.consistency import ConsistencyTrial
+from simharness.services.consistency.script import Pacing
+from simharness.services.shared.service_table import ConsistencyTrial
 from simharness.support.run_context.recording import current_recording
 from simharness.support.run_context.source_watch import current_watch
 

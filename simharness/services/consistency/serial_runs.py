@@ -24,12 +24,11 @@ from simharness.processes.protocols import http
 from simharness.services.consistency.conductor import MAX_READS, TrialConductor
 from simharness.services.consistency.observation import Observation
 from simharness.services.consistency.order import Order, Variation
+from simharness.services.consistency.script import CHECK, CheckOptions, HttpRequest, Pacing, Script
 from simharness.services.consistency.serial_run_cache import RunName, SerialRunKey, recorded_cache, shared_cache
 from simharness.services.shared.commands import COMMAND_PORT, command_name
-from simharness.services.shared.consistency_script import CHECK, CheckOptions, HttpRequest, Pacing, Script
+from simharness.services.shared.service_table import ConsistencyTrial, TrialFault, replica_ids, table_of
 from simharness.simulator.engine.records import Record
-from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
-from simharness.simulator.process_formats.service_test import replica_ids
 from simharness.simulator.scenario.mutations import Triggered
 from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits
 from simharness.simulator.scenario_files.emit import emit
@@ -58,8 +57,7 @@ class SerialRuns:
     """The fault-free runs of the test in one scenario. Each is simulated when it is first needed."""
 
     def __init__(self, scenario: Scenario, run_with: RunWith) -> None:
-        assert scenario.test is not None
-        self._test = replace(scenario.test, consistency=None)
+        self._test = replace(table_of(scenario), consistency=None)
         self.scenario = replace(
             scenario,
             test=self._test,

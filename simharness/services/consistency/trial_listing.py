@@ -26,7 +26,6 @@ It runs those of the *second pass*, which are unlikely to find more, after all o
 from collections.abc import Iterator, Sequence
 
 from simharness.processes.protocols import http
-from simharness.search.coverage.trial_list import CheckFindings, ListedTrial
 from simharness.services.consistency.answers import answer_text, response_table, whole_body_mask
 from simharness.services.consistency.fault_points import compared_writes
 from simharness.services.consistency.gaps import gaps_of_test
@@ -37,10 +36,11 @@ from simharness.services.consistency.masks import Mask
 from simharness.services.consistency.observation import Visit
 from simharness.services.consistency.order import Order
 from simharness.services.consistency.request_findings import add_request_findings
+from simharness.services.consistency.script import is_success
 from simharness.services.consistency.serial_results import oracle_of, why_body_is_not_compared
 from simharness.services.consistency.serial_runs import SerialRuns
-from simharness.services.shared.consistency_script import is_success
-from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
+from simharness.services.consistency.trial_list import CheckFindings, ListedTrial
+from simharness.services.shared.service_table import ConsistencyTrial, TrialFault
 
 
 def first_trials(runs: SerialRuns) -> CheckFindings:

@@ -24,8 +24,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.search.coverage.history import History, PastEntry, SearchLog, entry_key, is_turn_of_top
-from simharness.search.coverage.trial_list import ListedTrial
+from simharness.services.consistency.trial_list import ListedTrial
+from simharness.services.faults.history import History, PastEntry, SearchLog, entry_key, is_turn_of_top
 from simharness.services.faults.planned_example import PlannedExample
 
 

@@ -19,11 +19,11 @@ from simharness.services.consistency.conductor import MAX_READS, TrialConductor
 from simharness.services.consistency.fault_points import TrialPoint, background_work_ms, fault_points, hold_points
 from simharness.services.consistency.gaps import is_working
 from simharness.services.consistency.order import Order
+from simharness.services.consistency.script import Pacing
 from simharness.services.consistency.serial_results import oracle_of
 from simharness.services.consistency.serial_run_cache import OverlapProbe
 from simharness.services.consistency.serial_runs import Prepared, SerialRuns
-from simharness.services.shared.consistency_script import Pacing
-from simharness.simulator.process_formats.consistency import ConsistencyTrial, Disturbance, TrialFault
+from simharness.services.shared.service_table import ConsistencyTrial, Disturbance, TrialFault
 
 _HOLD_MARGIN_MS: Final = 200
 """A hold lasts this much longer than the work that should overtake it needs in a serial run."""

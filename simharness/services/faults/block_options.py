@@ -11,7 +11,7 @@ from simharness.search.draws.numbers import pick
 from simharness.search.faults.allowed import Faults, durations_up_to
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
-from simharness.search.service_rules.long_faults import MAX_SHORT_NS
+from simharness.services.faults.long_faults import MAX_SHORT_NS
 from simharness.services.shared import world_requests
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.run import kinds_of

@@ -11,11 +11,12 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from simharness.search.service_rules.long_faults import MAX_SHORT_NS
+from simharness.processes.shared.interactions import Interaction
+from simharness.processes.shared.service_events import FAULTS_BEGAN, TEST_PEER
 from simharness.services.faults.block_options import longest_ns
+from simharness.services.faults.long_faults import MAX_SHORT_NS
 from simharness.services.faults.planned_example import Isolation
-from simharness.simulator.process_formats.interactions import Interaction
-from simharness.simulator.process_formats.service_test import FAULTS_BEGAN, TEST_PEER
+from simharness.services.shared.service_table import table_of
 from simharness.simulator.scenario.mutations import After, Heal, Partition, Triggered
 from simharness.simulator.scenario.scenario import Scenario
 
@@ -29,8 +30,7 @@ def cluster_of(
     the test passes `leader`, every service is a member. The servers are the members and the peers that
     they call, such as a coordinator.
     """
-    assert scenario.test is not None
-    service_of = scenario.test.service_by_peer()
+    service_of = table_of(scenario).service_by_peer()
     if any(block.get("has_leader") for block in blocks) and len(service_of) > 1:
         return tuple(service_of)
 

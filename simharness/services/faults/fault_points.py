@@ -21,21 +21,22 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
-from simharness.search.coverage.counters import count
-from simharness.search.faults.effects import Effects
-from simharness.search.faults.kinds import FAULTS
-from simharness.services.faults.clusters import cluster_of, isolations
-from simharness.services.faults.planned_example import FaultPoint, Findings, Outline, PlannedExample, PlannedFault
-from simharness.services.faults.variant_faults import LISTED_KINDS, faults_for, peers_with_power_loss, variants_at
-from simharness.simulator.engine.records import EventRecord, MutationRecord
-from simharness.simulator.process_formats.interactions import INTERACTION, Interaction, Site, interaction_of
-from simharness.simulator.process_formats.service_test import (
+from simharness.processes.shared.interactions import INTERACTION, Interaction, Site, interaction_of
+from simharness.processes.shared.service_events import (
     FAULTS_BEGAN,
     FAULTS_ENDED,
     TEST_PEER,
     TEST_RETURNED,
     WORKLOAD_ENDED,
 )
+from simharness.search.coverage.counters import count
+from simharness.search.faults.effects import Effects
+from simharness.search.faults.kinds import FAULTS
+from simharness.services.faults.clusters import cluster_of, isolations
+from simharness.services.faults.planned_example import FaultPoint, Findings, Outline, PlannedExample, PlannedFault
+from simharness.services.faults.variant_faults import LISTED_KINDS, faults_for, peers_with_power_loss, variants_at
+from simharness.services.shared.service_table import table_of
+from simharness.simulator.engine.records import EventRecord, MutationRecord
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.fault_ends import ends
 from simharness.simulator.scenario.mutations import LatencySpike, Mutation, Restart, kind_of, resolve_targets
@@ -170,10 +171,9 @@ def _add_baseline_summary(
     findings: Findings, points: list[FaultPoint], scenario: Scenario, without_files: Collection[str]
 ) -> None:
     """Add a baseline's arguments, and the services and fault kinds that its fault list does not cover."""
-    assert scenario.test is not None
-    findings.arguments = scenario.test.arguments
+    findings.arguments = table_of(scenario).arguments
 
-    service_of = scenario.test.service_by_peer()
+    service_of = table_of(scenario).service_by_peer()
     active_services: set[str] = set()
     for point in points:
         visit = point.visit
@@ -188,8 +188,7 @@ def _add_baseline_summary(
 
 def _add_outage_summary(findings: Findings, run: Run) -> None:
     """Add which services lost power, and how long the longest outage lasted."""
-    assert run.scenario.test is not None
-    service_of = run.scenario.test.service_by_peer()
+    service_of = table_of(run.scenario).service_by_peer()
     applied = [record.mutation for record in run.records if isinstance(record, MutationRecord)]
     restarted_peers = [peer for fault in applied if isinstance(fault, Restart) for peer in fault.peers]
     power_loss_peers = peers_with_power_loss(run.scenario)

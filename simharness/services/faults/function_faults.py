@@ -19,22 +19,22 @@ from typing import Any, Final
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.search.draws._hypothesis import Draws
-from simharness.search.example.fault_injector import FaultInjector
-from simharness.search.example.simulation import Simulation
-from simharness.search.example.while_working import WorkSchedule
-from simharness.search.faults.allowed import Faults
-from simharness.search.service_rules.fault_blocks import STALL_AS_CLIENT_NS
-from simharness.services.faults.planned_example import Findings, PlannedExample
-from simharness.simulator.engine.records import EventRecord, Record
-from simharness.simulator.process_formats.program_events import PROGRAM_STALLED
-from simharness.simulator.process_formats.service_test import (
+from simharness.processes.faults.while_working import WorkSchedule
+from simharness.processes.shared.program_events import PROGRAM_STALLED
+from simharness.processes.shared.service_events import (
     FAULTS_BEGAN,
     FAULTS_ENDED,
     LINES_VISITED,
     TEST_PEER,
     VisitedLine,
 )
+from simharness.search.draws._hypothesis import Draws
+from simharness.search.example.fault_injector import FaultInjector
+from simharness.search.example.simulation import Simulation
+from simharness.search.faults.allowed import Faults
+from simharness.services.faults.fault_blocks import STALL_AS_CLIENT_NS
+from simharness.services.faults.planned_example import Findings, PlannedExample
+from simharness.simulator.engine.records import EventRecord, Record
 from simharness.simulator.scenario.mutations import PeerPause, Stall
 from simharness.support.units import NS_PER_MS, PPM
 

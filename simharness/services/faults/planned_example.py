@@ -12,11 +12,11 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.search.coverage.fault_variant import FaultVariant
-from simharness.search.coverage.trial_list import CheckFindings
-from simharness.simulator.process_formats.consistency import ConsistencyTrial
-from simharness.simulator.process_formats.interactions import Interaction
-from simharness.simulator.process_formats.service_test import VisitedLine
+from simharness.processes.shared.interactions import Interaction
+from simharness.processes.shared.service_events import VisitedLine
+from simharness.services.consistency.trial_list import CheckFindings
+from simharness.services.faults.fault_variant import FaultVariant
+from simharness.services.shared.service_table import ConsistencyTrial
 from simharness.support.units import NS_PER_S
 
 _USUAL_WORK_NS: Final = NS_PER_S

@@ -27,11 +27,11 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.search.coverage.fault_list import Entry, EntryStatus, FaultList
-from simharness.search.coverage.fault_variant import FaultVariant
-from simharness.search.coverage.history import History, PastEntry, entry_key, is_turn_of_top
+from simharness.processes.shared.interactions import RequestEffect, Site
+from simharness.services.faults.fault_list import Entry, EntryStatus, FaultList
+from simharness.services.faults.fault_variant import FaultVariant
+from simharness.services.faults.history import History, PastEntry, entry_key, is_turn_of_top
 from simharness.services.faults.planned_example import Findings, Isolation, PlannedExample, PlannedFault
-from simharness.simulator.process_formats.interactions import RequestEffect, Site
 
 MAX_LAG: Final = 32
 """The lag is the number of examples that are planned but have no result yet.

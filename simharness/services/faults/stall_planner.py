@@ -17,12 +17,12 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.search.coverage.fault_list import Entry, EntryStatus
-from simharness.search.coverage.fault_variant import FaultVariant
+from simharness.processes.shared.interactions import Site
+from simharness.processes.shared.service_events import TEST_PEER, VisitedLine
+from simharness.services.faults.fault_list import Entry, EntryStatus
+from simharness.services.faults.fault_variant import FaultVariant
 from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.services.faults.planner import Planner
-from simharness.simulator.process_formats.interactions import Site
-from simharness.simulator.process_formats.service_test import TEST_PEER, VisitedLine
 
 _EXAMPLES_PER_BATCH: Final = 12
 _LINES_PER_BATCH: Final = 200

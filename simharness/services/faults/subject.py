@@ -21,6 +21,20 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from simharness.processes.shared.interactions import (
+    INTERACTION,
+    Interaction,
+    RequestEffect,
+    Site,
+    interaction_of,
+)
+from simharness.processes.shared.service_events import (
+    FAULTS_BEGAN,
+    FAULTS_ENDED,
+    LEADER_NAMED,
+    TEST_PEER,
+    WORKLOAD_ENDED,
+)
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
@@ -32,20 +46,6 @@ from simharness.services.faults.planned_example import Outline
 from simharness.services.faults.variant_faults import IN_FLIGHT_NS, with_grace
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.hosts.kind import KindRegistry
-from simharness.simulator.process_formats.interactions import (
-    INTERACTION,
-    Interaction,
-    RequestEffect,
-    Site,
-    interaction_of,
-)
-from simharness.simulator.process_formats.service_test import (
-    FAULTS_BEGAN,
-    FAULTS_ENDED,
-    LEADER_NAMED,
-    TEST_PEER,
-    WORKLOAD_ENDED,
-)
 from simharness.simulator.run import kinds_of
 from simharness.simulator.scenario.mutations import After, Mutation, Triggered
 from simharness.support.units import NS_PER_S

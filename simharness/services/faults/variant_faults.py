@@ -29,10 +29,11 @@ from typing import Any, Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.search.coverage.fault_variant import FaultVariant
-from simharness.search.service_rules.long_faults import MAX_SHORT_NS
+from simharness.processes.shared.interactions import AT_STATEMENT, INTERACTION, Interaction
 from simharness.services.faults.block_options import longest_ns
-from simharness.simulator.process_formats.interactions import AT_STATEMENT, INTERACTION, Interaction
+from simharness.services.faults.fault_variant import FaultVariant
+from simharness.services.faults.long_faults import MAX_SHORT_NS
+from simharness.services.shared.service_table import table_of
 from simharness.simulator.scenario.links import LinkRef
 from simharness.simulator.scenario.mutations import (
     RECORDER,
@@ -285,8 +286,8 @@ def with_grace(fault: Mutation, recorder: str, block: Mapping[str, Any], scenari
     """
     if not (isinstance(fault, ProcessSignal) and ProcessExit.kind in block["faults"] and scenario.test):
         return fault
-    name = scenario.test.service_by_peer()[recorder if fault.peer == RECORDER else fault.peer]
-    return replace(fault, grace_ns=scenario.test.services[name].stop_grace_ns)
+    name = table_of(scenario).service_by_peer()[recorder if fault.peer == RECORDER else fault.peer]
+    return replace(fault, grace_ns=table_of(scenario).services[name].stop_grace_ns)
 
 
 def _may_lose_child(end: _End, visit: Interaction, scenario: Scenario) -> bool:
@@ -296,7 +297,7 @@ def _may_lose_child(end: _End, visit: Interaction, scenario: Scenario) -> bool:
     """
     peer = visit.peer if end is _SENDER else visit.other_peer
     name = visit.site.service if end is _SENDER else visit.site.other
-    service = scenario.test.services.get(name) if scenario.test else None
+    service = table_of(scenario).services.get(name) if scenario.test else None
     return peer in visit.parents and service is not None and service.restart != "no"
 
 

@@ -10,10 +10,10 @@ from typing import Any, Final
 
 from simharness.processes.guest.stall_gate import STALL_GATE
 from simharness.processes.guest.unmocked import sleep
+from simharness.processes.shared.service_events import EVENTS_READ, FAULTS_ENDED, WORKLOAD_ENDED
 from simharness.services.guest.leader_watch import LeaderWatch
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.shared.world_requests import GetFaultTimeLeft
-from simharness.simulator.process_formats.service_test import EVENTS_READ, FAULTS_ENDED, WORKLOAD_ENDED
 from simharness.support.units import NS_PER_S
 
 _RECOVERY_SECONDS: Final = 6

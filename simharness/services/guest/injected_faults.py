@@ -7,8 +7,8 @@ from typing import Any, NoReturn
 
 import msgspec
 
+from simharness.processes.shared.service_events import TEST_PEER
 from simharness.services.system.definitions import ServiceSystem
-from simharness.simulator.process_formats.service_test import TEST_PEER
 from simharness.simulator.scenario.mutations import (
     FAULT_TYPES,
     ConnectionFault,

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from simharness.processes.guest.outage_errors import is_outage_error
 from simharness.processes.guest.unmocked import sleep
+from simharness.processes.shared.service_events import LEADER_NAMED
 from simharness.services.guest.peer_channel import record
-from simharness.simulator.process_formats.service_test import LEADER_NAMED
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import Final
 
-from simharness.simulator.process_formats.service_test import DJANGO_SETTINGS, PROJECT_FILES
+from simharness.services.shared.service_table import DJANGO_SETTINGS, PROJECT_FILES
 
 _RELATIVE_IMPORT: Final = re.compile(rb"^\s*from \.", re.MULTILINE)
 

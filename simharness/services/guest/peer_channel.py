@@ -15,15 +15,15 @@ import msgspec
 from simharness.processes.guest.stall_gate import STALL_GATE
 from simharness.processes.guest.stall_points import visited_lines
 from simharness.processes.guest.unmocked import protect_logger, protect_modules
+from simharness.processes.shared.service_events import (
+    LINES_VISITED,
+    TEST_RETURNED,
+)
 from simharness.services.shared.world_requests import (
     REQUEST,
     GetMore,
     RequestEnvelope,
     WorldRequest,
-)
-from simharness.simulator.process_formats.service_test import (
-    LINES_VISITED,
-    TEST_RETURNED,
 )
 
 _log: Final = logging.getLogger(__name__)

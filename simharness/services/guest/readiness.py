@@ -5,7 +5,8 @@ from collections.abc import Iterable
 from typing import Final, NoReturn
 
 from simharness.processes.guest.unmocked import sleep
-from simharness.search.service_rules.long_faults import MAX_SHUTDOWN_NS
+from simharness.processes.shared.service_events import SERVICE_READY
+from simharness.services.faults.long_faults import MAX_SHUTDOWN_NS
 from simharness.services.guest.attempts import growing_pauses
 from simharness.services.guest.closed_port import why_closed
 from simharness.services.guest.peer_channel import call, record
@@ -20,7 +21,6 @@ from simharness.services.shared.world_requests import (
 )
 from simharness.services.system.definitions import Service, ServiceSystem
 from simharness.services.system.ready_line import ReadyLine
-from simharness.simulator.process_formats.service_test import SERVICE_READY
 from simharness.support.units import NS_PER_S
 
 OUTPUT_LINES_IN_ERROR: Final = 15

@@ -13,8 +13,8 @@ from typing import NoReturn
 from hypothesis.errors import UnsatisfiedAssumption
 
 from simharness.processes.guest.unmocked import sleep
+from simharness.processes.shared.service_events import TEST_REJECTED, Rejection
 from simharness.services.guest.peer_channel import record
-from simharness.simulator.process_formats.service_test import TEST_REJECTED, Rejection
 from simharness.support.errors import ArgumentError
 
 

@@ -32,19 +32,13 @@ from simharness.processes.guest.error_marks import ErrorMark, add_mark
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.hooks import before
 from simharness.processes.guest.stall_gate import STALL_GATE
+from simharness.processes.shared.service_events import TEST_BEGAN, TEST_IMPORTED, TEST_REJECTED, Rejection
 from simharness.search.draws._hypothesis import replayed_draws
 from simharness.services.guest.peer_channel import call, ignore_mocks, record, record_return
 from simharness.services.guest.rejections import NothingToJudge, rejection_of
 from simharness.services.guest.world import World
+from simharness.services.shared.service_table import INNER_SESSION, ServiceTestDecl
 from simharness.services.shared.world_requests import BeginExample, GetTest
-from simharness.simulator.process_formats.service_test import (
-    INNER_SESSION,
-    TEST_BEGAN,
-    TEST_IMPORTED,
-    TEST_REJECTED,
-    Rejection,
-    ServiceTestDecl,
-)
 from simharness.support.plain_values import decode
 from simharness.support.run_context.checker_results import CheckerResults
 

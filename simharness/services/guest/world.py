@@ -30,7 +30,14 @@ from simharness.processes.guest.outage_errors import (
 )
 from simharness.processes.guest.stall_gate import STALL_GATE
 from simharness.processes.guest.unmocked import sleep
-from simharness.search.service_rules.long_faults import MAX_SHORT_NS
+from simharness.processes.shared.program_events import Excuse, untagged
+from simharness.processes.shared.service_events import (
+    EVENTS_READ,
+    FAULTS_BEGAN,
+    MISTAKES,
+    TEST_PEER,
+)
+from simharness.services.faults.long_faults import MAX_SHORT_NS
 from simharness.services.guest.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
 from simharness.services.guest.fault_block import BlockState, FaultBlock
 from simharness.services.guest.injected_faults import faults_on_replicas, refuse
@@ -56,13 +63,6 @@ from simharness.services.shared.world_requests import (
 )
 from simharness.services.system.definitions import ServiceSystem, as_tuple
 from simharness.simulator.disk.corruption import FILE_CORRUPTED
-from simharness.simulator.process_formats.program_events import Excuse, untagged
-from simharness.simulator.process_formats.service_test import (
-    EVENTS_READ,
-    FAULTS_BEGAN,
-    MISTAKES,
-    TEST_PEER,
-)
 from simharness.simulator.scenario.fault_arguments import checked_kinds, checked_outage_ms
 from simharness.simulator.scenario.mutations import (
     FAULT_TYPES,

@@ -14,7 +14,8 @@ waiting to retry. `with_backoff_ns` extends a fault's length to cover that wait.
 from collections.abc import Mapping
 from typing import Protocol
 
-from simharness.search.service_rules.long_faults import (
+from simharness.processes.shared.interactions import Site
+from simharness.services.faults.long_faults import (
     MAX_SHORT_NS,
     MAX_SHUTDOWN_NS,
     fault_lengths_ns,
@@ -27,7 +28,6 @@ from simharness.services.shared.world_requests import (
     StartsPeer,
     StopsPeer,
 )
-from simharness.simulator.process_formats.interactions import Site
 from simharness.simulator.scenario.mutations import (
     Mutation,
     PeerResurrect,

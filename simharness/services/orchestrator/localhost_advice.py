@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import Any
 
+from simharness.processes.shared.service_events import TEST_PEER
 from simharness.services.orchestrator.replica import Replica
-from simharness.simulator.process_formats.service_test import TEST_PEER
 
 
 def with_localhost_advice(failure: Mapping[str, Any], peer: str, replicas: Mapping[str, Replica]) -> Mapping[str, Any]:

@@ -17,20 +17,18 @@ database is down. An error's *signature* identifies it across events.
 from collections.abc import Mapping
 from typing import Any
 
-from simharness.search.service_rules.long_faults import (
-    MAX_SHORT_NS,
-)
-from simharness.search.service_rules.outages import as_lost_worker
-from simharness.services.shared.world_requests import (
-    ReplicaState,
-)
-from simharness.simulator.process_formats.program_events import (
+from simharness.processes.faults.outages import as_lost_worker
+from simharness.processes.shared.program_events import (
     PROGRAM_WAITING,
     PROGRAM_WORKER,
     WorkerState,
 )
-from simharness.simulator.process_formats.service_test import (
-    RestartPolicy,
+from simharness.services.faults.long_faults import (
+    MAX_SHORT_NS,
+)
+from simharness.services.shared.service_table import RestartPolicy
+from simharness.services.shared.world_requests import (
+    ReplicaState,
 )
 from simharness.support.units import U63_MAX
 

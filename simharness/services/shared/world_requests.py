@@ -12,8 +12,8 @@ from typing import Final
 
 import msgspec
 
-from simharness.services.shared.consistency_script import CheckOptions, HttpAnswer
-from simharness.simulator.process_formats.consistency import Inconsistency
+from simharness.services.consistency.formats import Inconsistency
+from simharness.services.consistency.script import CheckOptions, HttpAnswer
 from simharness.simulator.scenario.mutations import (
     ClockFault,
     ConnectionDrop,

@@ -19,8 +19,9 @@ from types import FunctionType
 from typing import Any, Final, Literal, get_args
 
 from simharness.processes.net.names import service_of
+from simharness.processes.shared.service_events import TEST_PEER
+from simharness.services.shared.service_table import RestartPolicy, replica_ids
 from simharness.services.system.ready_line import ReadyLine
-from simharness.simulator.process_formats.service_test import TEST_PEER, RestartPolicy, replica_ids
 from simharness.simulator.scenario.scenario import ID_RULE, is_valid_id
 from simharness.support.errors import ArgumentError
 

@@ -16,9 +16,9 @@ from typing import Any, Final
 
 from simharness.processes.net.names import service_of
 from simharness.processes.tracer.shared.installed import find_installed
+from simharness.services.shared.service_table import replica_ids
 from simharness.services.system.definitions import CommandLine, Service, SqlLogin, as_tuple, service, words_of
 from simharness.services.system.ready_line import ReadyLine
-from simharness.simulator.process_formats.service_test import replica_ids
 from simharness.support.errors import ArgumentError
 
 ServerPath = str | PurePath | None

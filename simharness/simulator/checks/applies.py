@@ -5,30 +5,14 @@ line of code. Once that code changes, the trigger may never fire. The test funct
 the example, for instance by skipping. In both cases this assertion makes the run Inconclusive.
 """
 
-from collections.abc import Mapping
 from functools import partial
-from typing import Final
 
+from simharness.processes.shared.interactions import interaction_of
 from simharness.simulator.checks.checker import Checker, Payload, Subscription
-from simharness.simulator.process_formats.interactions import interaction_of
-from simharness.simulator.process_formats.service_test import TEST_PEER, TEST_REJECTED, Rejection
+from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.scenario.assertions import SafetyAssertion
 from simharness.simulator.scenario.mutations import After, Triggered
 from simharness.simulator.scenario.scenario import Scenario
-
-_REJECTION_NOTES: Final[Mapping[str, str]] = {
-    Rejection.ASSUME: "`assume` rejects this example",
-    Rejection.NOTHING_TO_JUDGE: "a checker has nothing to judge: {}",
-    Rejection.SKIP: "the test function skips: {}",
-    Rejection.XFAIL: "the test function expects to fail: {}",
-    Rejection.EXIT: "the test function ends pytest: {}",
-    Rejection.CANNOT_CHECK: "the check is refused: {}",
-    Rejection.NEEDS_EXECUTABLES: "`world.check_consistency` needs executables, but the file has programs",
-    Rejection.NOT_IMPORTED: "the test module fails to import: {}",
-    Rejection.NOT_RUN: "the test has not run: {}",
-    Rejection.OTHER_PEERS: "the system of the test now has other peers than the file: {}",
-    Rejection.OTHER_PARAMETERS: "the test function now has other parameters than the file: {}",
-}
 
 
 class Applies(SafetyAssertion, frozen=True, kw_only=True, tag="test_applies"):
@@ -55,6 +39,7 @@ class _AppliesChecker(Checker):
         super().__init__()
         self._events_needed = {fault.after: fault.after.nth for fault in faults_after_events(scenario)}
         """How many more events each trigger needs."""
+        self._driver = None if scenario.test is None else driver_kind()
         self._advice = (
             "If that code has changed, run the test again"
             if scenario.test is not None
@@ -64,7 +49,9 @@ class _AppliesChecker(Checker):
     def subscriptions(self) -> tuple[Subscription, ...]:
         """Subscribe to the rejection, and to the events that faults follow."""
         triggers = [Subscription(after.event, "", "", partial(self.on_trigger, after)) for after in self._events_needed]
-        return Subscription(TEST_REJECTED, "host_id", TEST_PEER, self.on_rejected), *triggers
+        if self._driver is None:
+            return tuple(triggers)
+        return Subscription(self._driver.rejection_event, "host_id", self._driver.peer, self.on_rejected), *triggers
 
     def on_trigger(self, after: After, at_ns: int, host: str | None, event: Payload, _key: int) -> None:
         """Count an event if it matches the trigger's site, peers and deadline."""
@@ -80,7 +67,7 @@ class _AppliesChecker(Checker):
     def on_rejected(self, _at_ns: int, _host: str | None, event: Payload, _key: int) -> None:
         """Give up: the function has stopped before its `assert` statements."""
         # The event may come from a bundle of another version, or from a log record of the test itself.
-        note = _REJECTION_NOTES.get(str(event.get("cause")), "the test function has stopped: {}")
+        note = driver_kind().rejection_notes.get(str(event.get("cause")), "the test function has stopped: {}")
         self.inconclusive(note.format(event.get("reason")), "Run the test again, so that it draws new examples")
 
     def on_end(self, _end_ns: int, *, cut: bool) -> None:

@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from simharness.simulator.checks.named_check import NamedCheck
+from simharness.simulator.hosts.external import PROGRAM_FAILED
 from simharness.simulator.plugins.registry import assertion_class
-from simharness.simulator.process_formats.program_events import PROGRAM_FAILED
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario_files.named_check import import_check
 from simharness.support.units import NS_PER_MS

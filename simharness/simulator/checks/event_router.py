@@ -5,10 +5,11 @@ arrives, and the router then calls the checkers that asked to be woken. See `che
 protocol. `EventRouter.event` is a hot path, so subscriptions are indexed by event kind.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import cache
 from heapq import heappop, heappush
-from typing import Any
+from typing import Any, Final
 
 from simharness.simulator.checks.checker import (
     WHOLE_STREAM,
@@ -21,7 +22,7 @@ from simharness.simulator.checks.checker import (
     SnapshotView,
     checker_raised,
 )
-from simharness.simulator.process_formats.program_events import as_logged
+from simharness.simulator.plugins.hooks import Hook
 from simharness.simulator.scenario.checks import Event
 from simharness.support.errors import SimharnessError
 from simharness.support.interrupts import is_interrupt
@@ -81,7 +82,7 @@ class EventRouter:
             self._notify_presence(host, EvidenceRef(at_ns, "", key))
         kind = event.get("kind")
         if self._shared.events is not None:
-            self._shared.events.append(Event(key, at_ns, host, str(kind), as_logged(kind_tag, event)))
+            self._shared.events.append(Event(key, at_ns, host, str(kind), decoded_event(kind_tag, event)))
         if type(kind) is not str or kind not in self._routes:
             return
         for field, by_value in self._routes[kind].items():
@@ -188,3 +189,15 @@ class EventRouter:
             awaited = checker.awaited()
             if awaited is not None:
                 self._waiting_for_host.setdefault(awaited, []).append(checker)
+
+
+DECODE_EVENT: Final[Hook[Callable[[Mapping[str, Any]], Mapping[str, Any]]]] = Hook("decode_event")
+"""Restores the values in an event that a bundle cannot hold, such as floats. It gets the events of the plugin's host kinds."""
+_decoders_of: Final = cache(DECODE_EVENT.of_kind)
+
+
+def decoded_event(kind_tag: str, event: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return an event as a check sees it. `kind_tag` is the host kind that has recorded it."""
+    for decode in _decoders_of(kind_tag):
+        event = decode(event)
+    return event

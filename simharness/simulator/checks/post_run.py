@@ -10,7 +10,7 @@ from simharness.simulator.bundle.manifest import EVENTS, SCENARIO
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.checks.checker import CheckerError
 from simharness.simulator.checks.evaluation import Evaluation
-from simharness.simulator.process_formats.program_events import PROCESS_KINDS
+from simharness.simulator.plugins.external_peers import external_peers
 from simharness.simulator.scenario.assertions import ReplayingAssertion, Verdict
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.resolved import read_resolved
@@ -69,9 +69,9 @@ def _read_scenario(bundle: Bundle, *, is_own: bool) -> Scenario:
             field = f"assertions[{index}].kind"
             references = list(assertion.code_references())
             if isinstance(assertion, ReplayingAssertion) and not is_own:
-                # This assertion runs the hosts again, and a program can be any code with any arguments.
+                # This assertion runs the hosts again, and an external host can run any code with any arguments.
                 kinds = dict.fromkeys(peer.kind for peer in scenario.peers)
-                if any(kind in PROCESS_KINDS for kind in kinds):
+                if external_peers(scenario):
                     rule = "would run the programs of this bundle; read its scenario, then use `simharness replay`"
                     raise bundle.malformed(SCENARIO, field, rule)
                 references += [kind for kind in kinds if ":" in kind]  # kinds named as `module:name`

@@ -14,10 +14,10 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from simharness.processes.shared.interactions import RequestEffect, SqlDialect
+from simharness.processes.shared.statement_origins import StatementOrigin
 from simharness.simulator.hosts.host import Wire
 from simharness.simulator.hosts.kind import Kind
-from simharness.simulator.process_formats.interactions import RequestEffect, SqlDialect
-from simharness.simulator.process_formats.origins import StatementOrigin
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.safe_repr import describe_exception, shown
 

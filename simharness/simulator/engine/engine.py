@@ -18,6 +18,7 @@ from heapq import heappop, heappush
 from itertools import count
 from typing import Any, Final, Literal, assert_never, cast
 
+from simharness.processes.shared.program_events import PROCESS_KINDS
 from simharness.simulator.disk.corruption import choose_damage, used_size
 from simharness.simulator.disk.interface import DISK_FAULT_ERRORS, CrashableDisk
 from simharness.simulator.engine.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink, Termination
@@ -61,7 +62,6 @@ from simharness.simulator.hosts.host import (
 )
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.network.results import NO_MESSAGE_ID
-from simharness.simulator.process_formats.program_events import PROCESS_KINDS
 from simharness.simulator.rng.streams import Root
 from simharness.simulator.scenario.mutations import (
     ClockDrift,

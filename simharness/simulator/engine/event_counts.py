@@ -6,7 +6,7 @@ counts each interaction under its `Site`, so that a fault can follow one particu
 
 from collections.abc import Container
 
-from simharness.simulator.process_formats.interactions import Site
+from simharness.processes.shared.interactions import Site
 
 
 class _PeerCount:

@@ -5,7 +5,10 @@ A declaration names its code as `module:attribute`, and each part is imported on
 
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import NamedTuple
+from typing import Literal, NamedTuple
+
+HookName = Literal["decode_event", "describe_event", "coverage", "failure", "history", "job_context", "run_command"]
+"""The hooks of the core; see `hooks.py`."""
 
 
 class Subcommand(NamedTuple):
@@ -61,6 +64,8 @@ class Plugin(NamedTuple):
         bugs: A sequence of `PlantedBug`, which `simharness bugs` searches for.
         options: Options by name. The `bug` option enables planted bugs; `--bug NAME` is its short form.
         commands: `simharness` subcommands by name.
+        hooks: Functions by the name of a hook. Hooks serve the plugins that ship with simharness, and may change in any release.
+        driver: The `DriverKind` that defines the table `[test]`. It is internal too.
 
     Example:
         >>> SYSTEM = sim.extension.Plugin(
@@ -78,3 +83,5 @@ class Plugin(NamedTuple):
     bugs: str | None = None
     options: Mapping[str, Option] = MappingProxyType({})
     commands: Mapping[str, Subcommand] = MappingProxyType({})
+    hooks: Mapping[HookName, str] = MappingProxyType({})
+    driver: str | None = None

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, Protocol, Self,
 
 import msgspec
 
-from simharness.simulator.process_formats.interactions import Site
+from simharness.processes.shared.interactions import Site
 from simharness.simulator.scenario.links import LinkPolicy, LinkRef, RelayDecl
 
 

@@ -10,8 +10,6 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-from simharness.simulator.process_formats.consistency import ConsistencyTrial
-from simharness.simulator.process_formats.service_test import ServiceTestDecl
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, RelayDecl
 from simharness.simulator.scenario.mutations import GiveCommand, Mutation, Triggered
@@ -137,8 +135,8 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
     snapshots: tuple[SnapshotDecl, ...] = ()
     assertions: tuple[Assertion, ...] = ()
     shrink: ShrinkLimits = ShrinkLimits()
-    test: ServiceTestDecl | None = None
-    """The function that drives a service test; None for other scenarios."""
+    test: msgspec.Struct | None = None
+    """The table `[test]`, which names the function that drives a service test. None for other scenarios."""
 
     @property
     def dials_can_fail(self) -> bool:
@@ -162,19 +160,6 @@ class Scenario(msgspec.Struct, frozen=True, kw_only=True):
 def faults_of(scenario: Scenario) -> tuple[Mutation | Triggered, ...]:
     """Return the timed mutations, including commands, followed by the triggered mutations."""
     return (*scenario.mutations, *scenario.triggered)
-
-
-def trial_of(scenario: Scenario) -> ConsistencyTrial | None:
-    """Return the trial of a consistency check that a scenario runs, if any."""
-    return None if scenario.test is None else scenario.test.consistency
-
-
-def may_have_secrets(scenario: Scenario) -> bool:
-    """Tell whether a failure message may quote a value of an `env_file`.
-
-    It must then stay out of files that get committed.
-    """
-    return any(peer.kind_config.get("env_files") for peer in scenario.peers)
 
 
 def mutation_counts(scenario: Scenario) -> dict[str, int]:

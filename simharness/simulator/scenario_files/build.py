@@ -10,17 +10,18 @@ or is *triggered* by an event (`after`). A triggered mutation can name its targe
 such as `@recorder` for the peer that recorded the event.
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from itertools import chain, islice
 from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
+from simharness.processes.shared.interactions import INTERACTION
+from simharness.processes.shared.program_events import EXECUTABLE_KIND
 from simharness.simulator.hosts.kind import Kind, KindRegistry, PeerFacts, accepted_mutations
+from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.plugins.registry import assertion_class, assertion_table, check_names
-from simharness.simulator.process_formats.interactions import INTERACTION
-from simharness.simulator.process_formats.program_events import EXECUTABLE_KIND
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.links import LinkPolicy, LinkRef, RelayDecl
 from simharness.simulator.scenario.mutations import (
@@ -64,7 +65,6 @@ from simharness.simulator.scenario_files.schema import (
     spec_of,
     split_overrides,
 )
-from simharness.simulator.scenario_files.service_test_table import complete_test_peer, read_test
 from simharness.simulator.scenario_files.source_files import SourceFile
 from simharness.support.errors import InputError
 
@@ -113,7 +113,7 @@ def build(document: Document, kinds: KindRegistry, reconfigure: Reconfigure | No
     snapshots = tuple(_read_snapshots(document, head.duration_ns))
     assertions = tuple(_read_assertions(document, names, head.duration_ns))
     shrink, _ = _read_optional_table(document, "shrink", SHRINK, {})
-    test = read_test(document, peers)
+    test = _read_test(document, peers)
     document.refuse_if_wrong()
     assert head.tick_ns is not None
     assert head.link is not None
@@ -242,7 +242,7 @@ def _read_peers(
         if not valid or period_ns is None or not groups.readable(kind):
             continue
         own_config = values.get("kind_config", {})
-        config = complete_test_peer(document, values["id"], values["kind"], groups.config(kind, own_config), complain)
+        config = _with_test_settings(document, values["id"], values["kind"], groups.config(kind, own_config), complain)
         if reconfigure is not None:
             config = reconfigure(values["kind"], config)
         facts = PeerFacts(
@@ -649,3 +649,19 @@ def _check_capacity_change(values: dict[str, Any], complain: Complain) -> None:
 
 def _too_late_message(what: str, at_ns: int, duration_ns: int) -> str:
     return f"{what} {at_ns} is after duration_ns {duration_ns}"
+
+
+def _with_test_settings(
+    document: Document, peer_id: str, kind: str, config: Mapping[str, Any], complain: Complain
+) -> Mapping[str, Any]:
+    if "test" not in document.values:
+        return config
+    return driver_kind().peer_config(document.values["test"], peer_id, kind, config, complain)
+
+
+def _read_test(document: Document, peers: Sequence[PeerDecl]) -> msgspec.Struct | None:
+    if "test" not in document.values:
+        return None
+    # An invalid peer has been reported already, and would look missing.
+    are_peers_valid = len(peers) == len(document.entries("peers"))
+    return driver_kind().read(document.values["test"], peers if are_peers_valid else None, document.report_field)

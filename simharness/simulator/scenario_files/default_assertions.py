@@ -1,7 +1,6 @@
-"""Add the assertions that a scenario with programs gets without declaring them.
+"""Add the assertions that a scenario with external hosts gets without declaring them.
 
-A program is a peer that runs as a real process. Its failure is only an event, so without an
-assertion about that event the run would pass.
+The failure of such a host is only an event, so without an assertion about that event the run would pass.
 """
 
 from collections.abc import Iterable, Sequence
@@ -10,8 +9,9 @@ from typing import Any
 
 import msgspec
 
+from simharness.simulator.hosts.external import PROGRAM_FAILED
+from simharness.simulator.plugins.external_peers import external_kind, external_peers
 from simharness.simulator.plugins.registry import assertion_class
-from simharness.simulator.process_formats.program_events import PROCESS_KINDS, PROGRAM_FAILED
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.mutations import Stall
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario
@@ -21,8 +21,8 @@ _cached_assertion_class: Any = cache(assertion_class)
 
 
 def default_assertions(peers: Iterable[PeerDecl], declared: Sequence[Assertion]) -> tuple[Assertion, ...]:
-    """Return the assertion that no program fails, unless `declared` already counts all program failures."""
-    if not any(peer.kind in PROCESS_KINDS for peer in peers):
+    """Return the assertion that no external host fails, unless `declared` already counts all such failures."""
+    if not any(external_kind(peer.kind) for peer in peers):
         return ()
     event_count = _cached_assertion_class("event_count")
     counts = (assertion for assertion in declared if isinstance(assertion, event_count))
@@ -37,7 +37,7 @@ def with_default_assertions(scenario: Scenario) -> Scenario:
     After the code under test has changed, the faults of a saved scenario may no longer occur. The
     guards then make the run Inconclusive instead of letting it pass. This function is idempotent.
     """
-    if not any(peer.kind in PROCESS_KINDS for peer in scenario.peers):
+    if not external_peers(scenario):
         return scenario
     guards = []
     if any(isinstance(fault, Stall) and fault.line for fault in scenario.mutations):

@@ -13,14 +13,10 @@ from typing import Any, Final
 import msgspec
 import tomli_w
 
-from simharness.simulator.process_formats.program_events import PROGRAM_KIND
-from simharness.simulator.process_formats.service_test import ServiceTestDecl
+from simharness.simulator.plugins.driver_kind import driver_kind
+from simharness.simulator.plugins.external_peers import external_kind
 from simharness.simulator.scenario.mutations import Triggered, as_table
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario
-from simharness.simulator.scenario_files.runner_settings import (
-    is_test_peer,
-    without_runner,
-)
 
 _ALWAYS_WRITTEN: Final = ("at_ns", "preserve_state", "queue_discipline")
 
@@ -29,7 +25,7 @@ def emit(scenario: Scenario, *, brief: bool = False) -> str:
     """Return the scenario as TOML text; equal scenarios give equal text.
 
     `brief` shortens the text for human readers. It omits the defaults in `[default_link]`, and
-    writes a single `[program]` table if all peers run the same program with the same settings.
+    writes the settings only once if all peers are external and have the same ones.
     """
     document = _as_document(scenario)
     if brief:
@@ -37,25 +33,27 @@ def emit(scenario: Scenario, *, brief: bool = False) -> str:
         document["default_link"] = link
         if link == {"occupancy": "wire"}:  # the default without the table
             del document["default_link"]
-        _share_program(document)
+        _share_config(document, scenario)
     return tomli_w.dumps(document)
 
 
-def _share_program(document: dict[str, Any]) -> None:
-    """Move the peers' `kind_config` to the `[program]` table, if all peers are identical programs."""
-    peers = document.get("peers", ())
-    if not peers or any(peer["kind"] != PROGRAM_KIND for peer in peers):
+def _share_config(document: dict[str, Any], scenario: Scenario) -> None:
+    """Move the peers' `kind_config` to the table of their host kind, if all peers are equal and external."""
+    tags = list(dict.fromkeys(peer.kind for peer in scenario.peers))
+    kind = external_kind(tags[0]) if len(tags) == 1 else None
+    if kind is None or kind.table is None or kind.Config is None:
         return
+    peers = document["peers"]
     config = peers[0].get("kind_config")
     if config and all(peer.get("kind_config") == config for peer in peers):
-        document[PROGRAM_KIND] = _without_empty(config)
+        set_by_default = [field.name for field in msgspec.structs.fields(kind.Config) if _has_truthy_default(field)]
+        document[kind.table] = {key: value for key, value in config.items() if value or key in set_by_default}
         for peer in peers:
             del peer["kind_config"]
 
 
-def _without_empty(table: dict[str, Any]) -> dict[str, Any]:
-    """Drop the empty, zero and false values, for a table in which those are the defaults."""
-    return {key: value for key, value in table.items() if value}
+def _has_truthy_default(field: msgspec.structs.FieldInfo) -> bool:
+    return field.default is not msgspec.NODEFAULT and bool(field.default)
 
 
 def _as_document(scenario: Scenario) -> dict[str, Any]:
@@ -63,17 +61,16 @@ def _as_document(scenario: Scenario) -> dict[str, Any]:
     head: dict[str, Any] = {"name": scenario.name, "seed": scenario.seed, "duration_ns": scenario.duration_ns}
     if scenario.early_terminate_on_all_assertions_resolved:
         head["early_terminate_on_all_assertions_resolved"] = True
+    peers = scenario.peers
     if scenario.test is not None:
-        head["test"] = _without_empty(msgspec.to_builtins(scenario.test))
-        for name, service in scenario.test.services.items():
-            head["test"]["services"][name] = _without_empty(as_table(service))
+        head["test"], peers = driver_kind().write(scenario)
     if scenario.default_tick_period_ns:
         head["default_tick"] = {"period_ns": scenario.default_tick_period_ns}
     head["default_link"] = {
         key: item for key, item in as_table(scenario.default_link).items() if item or not key.startswith("dial_")
     }
     arrays = {
-        "peers": [_peer_table(peer, scenario.test) for peer in scenario.peers],
+        "peers": [_peer_table(peer) for peer in peers],
         "relays": [_without_defaults(relay) for relay in scenario.relays],
         "meshes": [_mesh_table(mesh) for mesh in scenario.meshes],
         "links": [_link_table(link) for link in scenario.links],
@@ -110,13 +107,11 @@ def _triggered_table(triggered: Triggered) -> dict[str, Any]:
     return {"after": _without_defaults(triggered.after)} | table
 
 
-def _peer_table(peer: PeerDecl, test: ServiceTestDecl | None) -> dict[str, Any]:
+def _peer_table(peer: PeerDecl) -> dict[str, Any]:
     table: dict[str, Any] = {"id": peer.id, "kind": peer.kind, "initial_state": peer.initial_state}
     if peer.tick_period_ns_override is not None:
         table["tick_period_ns_override"] = peer.tick_period_ns_override
-    if test is not None and is_test_peer(peer.id, peer.kind):
-        table["kind_config"] = _sort_keys(without_runner(peer.kind_config, test.module))
-    elif peer.kind_config:
+    if peer.kind_config:
         table["kind_config"] = _sort_keys(peer.kind_config)
     return table
 

@@ -10,16 +10,12 @@ from typing import Any
 
 import msgspec
 
+from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.plugins.registry import assertion_class
-from simharness.simulator.process_formats.service_test import ServiceTestDecl
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, RelayDecl
 from simharness.simulator.scenario.mutations import After, Mutation, Triggered
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, ShrinkLimits, SnapshotDecl
-from simharness.simulator.scenario_files.runner_settings import (
-    is_test_peer,
-    with_runner,
-)
 from simharness.simulator.scenario_files.schema import by_reference
 from simharness.support.canonical_json import unwritable
 from simharness.support.errors import InputError
@@ -46,7 +42,7 @@ class _ResolvedFile(msgspec.Struct):
     mutations: tuple[dict[str, Any], ...] = ()
     snapshots: tuple[SnapshotDecl, ...] = ()
     assertions: tuple[dict[str, Any], ...] = ()
-    test: ServiceTestDecl | None = None
+    test: dict[str, Any] | None = None
     shrink: ShrinkLimits = ShrinkLimits()
 
 
@@ -60,6 +56,10 @@ def read_resolved(text: str) -> Scenario:
         document = msgspec.convert(tomllib.loads(text), _ResolvedFile)
     except RecursionError:
         raise ValueError("nested too deeply") from None
+    test, peers = None, document.peers
+    if document.test is not None:
+        test = msgspec.convert(document.test, driver_kind().Table)
+        peers = tuple([_complete_peer(peer, document.test) for peer in peers])
     return Scenario(
         name=document.name,
         seed=document.seed,
@@ -67,7 +67,7 @@ def read_resolved(text: str) -> Scenario:
         early_terminate_on_all_assertions_resolved=document.early_terminate_on_all_assertions_resolved,
         default_tick_period_ns=document.default_tick.period_ns,
         default_link=document.default_link,
-        peers=tuple([_complete_peer(peer, document.test) for peer in document.peers]),
+        peers=peers,
         relays=document.relays,
         meshes=tuple([_read_link_or_mesh(MeshDecl, mesh) for mesh in document.meshes]),
         links=tuple([_read_link_or_mesh(LinkDecl, link) for link in document.links]),
@@ -75,7 +75,7 @@ def read_resolved(text: str) -> Scenario:
         triggered=tuple([_read_triggered(table) for table in document.mutations if "after" in table]),
         snapshots=document.snapshots,
         assertions=tuple(map(read_assertion, document.assertions)),
-        test=document.test,
+        test=test,
         shrink=document.shrink,
     )
 
@@ -100,10 +100,9 @@ def read_assertion(table: dict[str, Any]) -> Assertion:
     return assertion
 
 
-def _complete_peer(peer: PeerDecl, test: ServiceTestDecl | None) -> PeerDecl:
-    if test is None or not is_test_peer(peer.id, peer.kind):
-        return peer
-    return msgspec.structs.replace(peer, kind_config=with_runner(peer.kind_config, peer.kind, test.module))
+def _complete_peer(peer: PeerDecl, test: dict[str, Any]) -> PeerDecl:
+    config = driver_kind().peer_config(test, peer.id, peer.kind, peer.kind_config, lambda _field, _rule: None)
+    return msgspec.structs.replace(peer, kind_config=dict(config))
 
 
 def _read_triggered(table: dict[str, Any]) -> Triggered:

@@ -15,9 +15,6 @@ from typing import Any, Final, Literal, NamedTuple, Union, get_args, get_origin
 
 import msgspec
 
-from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
-from simharness.simulator.process_formats.interactions import Site
-from simharness.simulator.process_formats.service_test import PytestDecl
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.links import LinkOverrides, LinkRef
 from simharness.simulator.scenario.mutations import MUTATION_TYPES, to_toml_value
@@ -184,7 +181,7 @@ def _field_for(name: str, annotation: Any) -> Field:  # noqa: C901  # one case f
         return Field(name, _non_empty_string if name == "name" else _string)
     if annotation is bool:
         return Field(name, of_type(bool))
-    if annotation in (Site, PytestDecl, ConsistencyTrial, TrialFault):
+    if isinstance(annotation, type) and issubclass(annotation, msgspec.Struct):
         return Field(name, _nested_table(annotation), lambda value: msgspec.convert(value, annotation))
     match get_origin(annotation), get_args(annotation):
         case origin, options if origin is Literal:

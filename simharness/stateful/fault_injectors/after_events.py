@@ -14,6 +14,7 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 from hypothesis import strategies as st
 
+from simharness.processes.shared.program_events import PROGRAM_PRINTED, PROGRAM_STARTED
 from simharness.search.draws._hypothesis import composite
 from simharness.search.draws.numbers import logarithmic, pick
 from simharness.search.example.fault_injector import FaultInjector
@@ -21,7 +22,6 @@ from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
-from simharness.simulator.process_formats.program_events import PROGRAM_PRINTED, PROGRAM_STARTED
 from simharness.simulator.scenario.links import LinkRef
 from simharness.simulator.scenario.mutations import (
     OTHERS,

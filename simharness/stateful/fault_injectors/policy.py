@@ -16,14 +16,14 @@ from typing import Final, NamedTuple, Self
 
 from hypothesis import strategies as st
 
+from simharness.processes.faults.while_working import WhileWorkingInjector, kinds_while_working
+from simharness.processes.shared.program_events import PROCESS_KINDS
 from simharness.search.draws._hypothesis import Draws
 from simharness.search.example.fault_injector import FaultInjector, ScriptedInjector
 from simharness.search.example.simulation import Simulation
-from simharness.search.example.while_working import WhileWorkingInjector, kinds_while_working
 from simharness.search.faults.allowed import ENDS, Faults
 from simharness.search.faults.kinds import MACHINE_FAULTS, faults_from_start
 from simharness.search.nemesis.nemesis import Nemesis
-from simharness.simulator.process_formats.program_events import PROCESS_KINDS
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.stateful.fault_injectors.after_events import AfterEventsInjector, aimable
 from simharness.stateful.fault_injectors.drawn_times import DrawnTimesInjector, Pace

@@ -11,8 +11,8 @@ from typing import Any
 import orjson
 import pytest
 
-from simharness.cli.optional_features import OPTIONAL
 from simharness.processes.tracer.abi.personality import ADDR_NO_RANDOMIZE
+from simharness.services.commands.optional_features import OPTIONAL
 from tests.cli.test_json import documented, shape
 from tests.documents import block, pattern, typed
 from tests.processes.executable.sandboxes import Denial, run_command
@@ -76,7 +76,7 @@ def test_a_temporary_directory_with_noexec(tmp_path: Path) -> None:
     if subprocess.run([*mounted, "exec", "true"], env=env, capture_output=True, check=False).returncode:
         pytest.skip("needs user namespaces")
     index = [feature.name for feature in OPTIONAL].index("temporary directory")
-    code = f"from simharness.cli.optional_features import OPTIONAL; print(OPTIONAL[{index}].problem(), end='')"
+    code = f"from simharness.services.commands.optional_features import OPTIONAL; print(OPTIONAL[{index}].problem(), end='')"
     allowed, denied = (
         subprocess.check_output([*mounted, option, sys.executable, "-c", code], env=env, text=True)
         for option in ("exec", "noexec")

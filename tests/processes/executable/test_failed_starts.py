@@ -13,7 +13,7 @@ from hypothesis.stateful import invariant
 
 import simharness as sim
 from simharness.cli.main import main
-from simharness.search.program_report import start_report
+from simharness.processes.report.program_report import start_report
 from simharness.support.errors import OutsideError
 from tests.documents import ROOT
 from tests.processes.executable.support import python, run

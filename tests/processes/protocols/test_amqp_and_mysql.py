@@ -12,9 +12,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from simharness.processes.protocols.connections import read_packets
-from simharness.report.story.requests import describe_request
+from simharness.processes.report.requests import describe_request
+from simharness.processes.shared.interactions import Interaction, RequestEffect
 from simharness.simulator.engine.call_trace import Message, requests_of
-from simharness.simulator.process_formats.interactions import Interaction, RequestEffect
 from tests.processes.protocols.support import described, packets
 from tests.processes.protocols.test_interactions import Conversation
 

@@ -12,8 +12,8 @@ from simharness.processes.net.segments import ACK, FIN, RST, SYN, Segment
 from simharness.processes.protocols import redis
 from simharness.processes.protocols.connections import read_packets
 from simharness.processes.protocols.sql import touched_by
+from simharness.processes.shared.interactions import RequestEffect
 from simharness.simulator.engine.call_trace import read_messages, requests_of
-from simharness.simulator.process_formats.interactions import RequestEffect
 from tests.processes.executable.support import scenario_of
 from tests.processes.protocols.support import described, packet, packets
 

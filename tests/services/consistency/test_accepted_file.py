@@ -4,16 +4,18 @@ from pathlib import Path
 
 import pytest
 
+from simharness.processes.shared.service_events import STATE_COMPARED
 from simharness.processes.shared.table_changes import State, TableChanges
-from simharness.search.findings.exact_differences import error_subject
 from simharness.services.consistency.accepted_file import AcceptedFindings
 from simharness.services.consistency.answers import SerialAnswers
 from simharness.services.consistency.conductor import TrialConductor
+from simharness.services.consistency.findings.exact_differences import error_subject
+from simharness.services.consistency.formats import Difference
 from simharness.services.consistency.observation import StateRead
 from simharness.services.consistency.oracle import Allowed, Cell, Oracle
-from simharness.services.shared.consistency_script import CheckOptions, HttpAnswer
+from simharness.services.consistency.script import CheckOptions, HttpAnswer
+from simharness.services.shared.service_table import ConsistencyTrial
 from simharness.services.shared.world_requests import ReportState
-from simharness.simulator.process_formats.consistency import STATE_COMPARED, ConsistencyTrial, Difference
 from simharness.support.errors import InputError
 
 LOST_VIEW = Difference("POST /view twice", "members.data.views")

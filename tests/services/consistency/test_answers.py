@@ -6,8 +6,8 @@ from simharness.processes.shared.table_changes import TableChanges
 from simharness.services.consistency.answers import SerialAnswers, redirects_to_login
 from simharness.services.consistency.observation import StateRead
 from simharness.services.consistency.oracle import Allowed, Oracle
+from simharness.services.consistency.script import HttpAnswer, HttpRequest
 from simharness.services.guest.consistency.replay import Rebinding, Response
-from simharness.services.shared.consistency_script import HttpAnswer, HttpRequest
 
 DONE = HttpAnswer(302, location="/orders/7/done")
 EXPIRED = HttpAnswer(302, location="/expired")

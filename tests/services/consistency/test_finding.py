@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from simharness.search.failures import Failure
-from simharness.search.findings import finding
-from simharness.search.findings.diagnosis import cause_of
-from simharness.simulator.process_formats.consistency import Difference
+from simharness.services.consistency.findings import finding
+from simharness.services.consistency.findings.diagnosis import cause_of
+from simharness.services.consistency.formats import Difference
 from tests.processes.running import scenario_of
 from tests.services.consistency.trial_scripts import changed, crash, extra, race
 

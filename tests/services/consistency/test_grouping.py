@@ -8,10 +8,10 @@ from simharness.search import distinct_failures
 from simharness.search.distinct_failures import DistinctFailures
 from simharness.search.failure_paths import folder
 from simharness.search.failures import Failure
-from simharness.search.findings import diagnosis
 from simharness.search.options import Options
 from simharness.search.session_options import Session
-from simharness.simulator.process_formats.consistency import Difference
+from simharness.services.consistency.findings import diagnosis
+from simharness.services.consistency.formats import Difference
 from simharness.support.errors import OutsideError
 from tests.processes.running import scenario_of
 

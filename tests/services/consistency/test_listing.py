@@ -7,16 +7,16 @@ from msgspec.structs import replace
 
 from simharness.processes.host.statement_sites import StatementSites
 from simharness.processes.protocols.sql import Transaction
+from simharness.processes.shared.interactions import Interaction, RequestEffect, Site
 from simharness.processes.tracer.shared.sqlite_use import SqliteUse
-from simharness.search.coverage.history import History, SearchLog
-from simharness.search.coverage.trial_list import ListedTrial
 from simharness.services.consistency.fault_points import compared_writes
 from simharness.services.consistency.listed_faults import durable_writes, has_given_up, messages_after_unanswered_writes
 from simharness.services.consistency.listed_holds import _may_see_write
 from simharness.services.consistency.observation import Observation, Visit
+from simharness.services.consistency.trial_list import ListedTrial
 from simharness.services.consistency.trial_queue import TrialQueue
-from simharness.simulator.process_formats.consistency import ConsistencyTrial, TrialFault
-from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
+from simharness.services.faults.history import History, SearchLog
+from simharness.services.shared.service_table import ConsistencyTrial, TrialFault
 
 
 def visit(service: str, other: str, summary: str, type_="request", effect=RequestEffect.WRITE, **fields) -> Visit:

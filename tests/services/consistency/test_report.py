@@ -4,22 +4,23 @@ import re
 
 import pytest
 
-from simharness.report.story.difference_table import brief_table_lines
+from simharness.processes.report.program_report import ignored_errors
+from simharness.processes.shared.interactions import Interaction, RequestEffect, Site
+from simharness.processes.shared.program_events import Excuse
+from simharness.processes.shared.statement_origins import CodeLine, StatementOrigin
 from simharness.report.story.short_text import height
-from simharness.report.story.trial_report import TrialReport
-from simharness.search.findings.diagnosis import cause_of
-from simharness.search.findings.senders import named_requests
-from simharness.search.findings.steps import steps_of
-from simharness.search.findings.trial_log import TrialLog, calls_of, sqlite_requests
-from simharness.search.program_report import ignored_errors
-from simharness.search.trial_cause import Cause, Rank, TrialStep
 from simharness.services.consistency.conductor import TrialConductor
+from simharness.services.consistency.findings.diagnosis import cause_of
+from simharness.services.consistency.findings.difference_table import brief_table_lines
+from simharness.services.consistency.findings.senders import named_requests
+from simharness.services.consistency.findings.steps import steps_of
+from simharness.services.consistency.findings.trial_cause import Cause, Rank, TrialStep
+from simharness.services.consistency.findings.trial_log import TrialLog, calls_of, sqlite_requests
+from simharness.services.consistency.findings.trial_report import TrialReport
+from simharness.services.consistency.formats import RowDifference
 from simharness.services.consistency.oracle import Oracle
 from simharness.simulator.engine.call_trace import Request
-from simharness.simulator.process_formats.consistency import RowDifference
-from simharness.simulator.process_formats.interactions import Interaction, RequestEffect, Site
-from simharness.simulator.process_formats.origins import CodeLine, StatementOrigin
-from simharness.simulator.process_formats.program_events import PROGRAM_ERROR_TOLERATED, Excuse
+from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED
 from simharness.simulator.scenario.checks import Event
 from tests.services.consistency.trial_scripts import PAIR, changed, finding, race
 

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from simharness.processes.protocols.sql import effect_of
-from simharness.search.findings.sql_parser import parse_sql
+from simharness.services.consistency.findings.sql_parser import parse_sql
 
 TAG = "/*controller='edit',framework='django'*/"
 ID = {"id": "1"}
@@ -58,5 +58,5 @@ def test_a_write_to_joined_tables_is_not_attributed_to_the_first(text):
 
 
 def test_only_a_report_imports_sqlglot():
-    code = "import sys, simharness.report.story.trial_report; sys.exit('sqlglot' in sys.modules)"
+    code = "import sys, simharness.services.consistency.findings.trial_report; sys.exit('sqlglot' in sys.modules)"
     subprocess.run([sys.executable, "-c", code], check=True)

@@ -13,9 +13,9 @@ from simharness.services.consistency.differences import differences, unstable_ta
 from simharness.services.consistency.masks import Mask, adds_up, learn_masks
 from simharness.services.consistency.observation import StateRead
 from simharness.services.consistency.oracle import Allowed, Oracle
+from simharness.services.consistency.script import HttpAnswer
 from simharness.services.consistency.states import without_ignored
 from simharness.services.guest.consistency.observed_state import ObservedState
-from simharness.services.shared.consistency_script import HttpAnswer
 
 _VALUES = st.sampled_from([None, 0, 1, "1"])
 _TABLES = st.dictionaries(st.integers(1, 4), st.tuples(_VALUES, _VALUES)).map(

@@ -7,19 +7,14 @@ A sender is 1 or 2: a request of a race, or the first attempt and its retry. The
 from dataclasses import replace
 
 from simharness.processes.protocols.sql import effect_of, touched_by
-from simharness.search.findings.senders import named_requests
-from simharness.search.findings.transactions import Control, control_of
-from simharness.search.findings.trial_log import Incident, TrialLog, calls_of
+from simharness.processes.shared.interactions import RequestEffect, Site
+from simharness.processes.shared.statement_origins import CodeLine, StatementOrigin
+from simharness.services.consistency.findings.senders import named_requests
+from simharness.services.consistency.findings.transactions import Control, control_of
+from simharness.services.consistency.findings.trial_log import Incident, TrialLog, calls_of
+from simharness.services.consistency.formats import Inconsistency, RowDifference, SerialResult
+from simharness.services.shared.service_table import ConsistencyTrial, TrialFault
 from simharness.simulator.engine.call_trace import Request
-from simharness.simulator.process_formats.consistency import (
-    ConsistencyTrial,
-    Inconsistency,
-    RowDifference,
-    SerialResult,
-    TrialFault,
-)
-from simharness.simulator.process_formats.interactions import RequestEffect, Site
-from simharness.simulator.process_formats.origins import CodeLine, StatementOrigin
 
 PAIR = ConsistencyTrial(requests=(1, 2), names=("POST /a", "POST /b"))
 CRASH = TrialFault(kind="crash", site=Site(service="web", type="request", other="db", summary=""))

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import event, given
 from hypothesis import strategies as st
 
+from simharness.processes.faults.stalls_occur import StallsOccur
 from simharness.simulator.checks.applies import Applies
-from simharness.simulator.checks.stalls_occur import StallsOccur
 from simharness.simulator.engine.execution import Termination
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.scenario import PeerDecl

@@ -56,12 +56,12 @@ from simharness.processes.shared import frames
 from simharness.processes.shared.event_log import EventLog
 from simharness.processes.shared.frames import CodeOrigin, SourceLine
 from simharness.processes.shared.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
+from simharness.processes.shared.program_events import PROGRAM_WAITING, Symptom
 from simharness.processes.shared.sdk_output import SdkOutput
 from simharness.processes.shared.stall_faults import StallFaults
-from simharness.simulator.process_formats.program_events import PROGRAM_WAITING, Symptom
 
 if TYPE_CHECKING:
-    from simharness.support.run_context.coverage_arc import Arc
+    from simharness.processes.shared.coverage_arc import Arc
 
 _SIGNAL_STATUS: Final = 128
 """By convention, a program that ends because of signal N exits with this status plus N."""

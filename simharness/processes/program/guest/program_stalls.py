@@ -23,8 +23,8 @@ from simharness.processes.program.guest.scheduler import ThreadScheduler
 from simharness.processes.shared import frames
 from simharness.processes.shared.event_log import EventLog
 from simharness.processes.shared.frames import SourceLine
+from simharness.processes.shared.program_events import PROGRAM_STALLED
 from simharness.processes.shared.stall_faults import StallFaults
-from simharness.simulator.process_formats.program_events import PROGRAM_STALLED
 from simharness.simulator.scenario.mutations import Stall
 
 

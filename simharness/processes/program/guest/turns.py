@@ -20,6 +20,7 @@ from simharness.processes.program.guest.file_times import FILE_TIMES
 from simharness.processes.program.guest.kernel import KERNEL
 from simharness.processes.program.guest.refusals import GUARD
 from simharness.processes.program.guest.syncs import SYNCS
+from simharness.processes.shared.coverage_arc import Arc
 from simharness.processes.shared.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.shared.event_log import EventLog
 from simharness.processes.shared.process_protocol import (
@@ -33,7 +34,6 @@ from simharness.processes.shared.process_protocol import (
 )
 from simharness.processes.shared.sync_times import SyncTimes
 from simharness.simulator.scenario.mutations import Stall
-from simharness.support.run_context.coverage_arc import Arc
 
 _decode_turn = msgspec.msgpack.Decoder(TurnStart).decode
 

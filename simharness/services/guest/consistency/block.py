@@ -19,15 +19,9 @@ import msgspec
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.outage_errors import http_status, is_outage_error
 from simharness.processes.guest.unmocked import sleep
+from simharness.processes.shared.service_events import CHECK_BEGAN, FAULTS_ENDED, STATE_COMPARED
 from simharness.processes.shared.table_changes import OBSERVED, StateReader, read_changes
-from simharness.services.guest.consistency.observed_state import ObservedState
-from simharness.services.guest.consistency.replay import ANSWER_SECONDS, Rebinding, send
-from simharness.services.guest.consistency.server_state import server_readers
-from simharness.services.guest.consistency.sql_clients import SqlError
-from simharness.services.guest.consistency.sqlite_state import sqlite_readers
-from simharness.services.guest.peer_channel import call, record, record_return
-from simharness.services.guest.rejections import refuse_check
-from simharness.services.shared.consistency_script import (
+from simharness.services.consistency.script import (
     CHECK,
     RETRY_PAUSES,
     CheckOptions,
@@ -37,6 +31,13 @@ from simharness.services.shared.consistency_script import (
     Script,
     needs_retry,
 )
+from simharness.services.guest.consistency.observed_state import ObservedState
+from simharness.services.guest.consistency.replay import ANSWER_SECONDS, Rebinding, send
+from simharness.services.guest.consistency.server_state import server_readers
+from simharness.services.guest.consistency.sql_clients import SqlError
+from simharness.services.guest.consistency.sqlite_state import sqlite_readers
+from simharness.services.guest.peer_channel import call, record, record_return
+from simharness.services.guest.rejections import refuse_check
 from simharness.services.shared.world_requests import (
     BeginCheck,
     EndCheck,
@@ -48,8 +49,6 @@ from simharness.services.shared.world_requests import (
     StateReply,
 )
 from simharness.services.system.definitions import ServiceSystem
-from simharness.simulator.process_formats.consistency import CHECK_BEGAN, STATE_COMPARED
-from simharness.simulator.process_formats.service_test import FAULTS_ENDED
 from simharness.support.errors import ArgumentError
 from simharness.support.units import NS_PER_MS, NS_PER_S
 

@@ -16,8 +16,8 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.services.shared.consistency_script import HttpRequest
-from simharness.simulator.process_formats.consistency import NO_ANSWER
+from simharness.services.consistency.formats import NO_ANSWER
+from simharness.services.consistency.script import HttpRequest
 
 ANSWER_SECONDS: Final = 60
 """A request that takes longer counts as unanswered."""

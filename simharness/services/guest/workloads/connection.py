@@ -18,10 +18,10 @@ import msgspec
 
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.outage_errors import is_outage_error, mistakes_in
+from simharness.processes.shared.program_events import Excuse
 from simharness.services.guest.rejections import rejection_of
 from simharness.services.guest.workloads.calls import Call, Refused
 from simharness.services.guest.workloads.client_class import CLOSE, CONNECT, ClientClass
-from simharness.simulator.process_formats.program_events import Excuse
 from simharness.support.safe_repr import shown
 
 

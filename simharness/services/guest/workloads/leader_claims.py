@@ -6,10 +6,10 @@ So the leader is the member whose claim is the newest.
 
 import threading
 
+from simharness.processes.shared.service_events import LEADER_NAMED
 from simharness.services.guest.peer_channel import record
 from simharness.services.guest.workloads.client_class import IS_LEADER
 from simharness.services.guest.workloads.connection import Connection
-from simharness.simulator.process_formats.service_test import LEADER_NAMED
 
 
 class LeaderClaims:

@@ -38,7 +38,7 @@ from simharness.services.guest.workloads.settings import WorkloadSettings
 from simharness.services.guest.workloads.workload import Workload, violation
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import Operation
-from simharness.simulator.process_formats.service_test import WORKLOAD_FAILED
+from simharness.simulator.hosts.external import WORKLOAD_FAILED
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
 from simharness.support.units import NS_PER_MS, NS_PER_S

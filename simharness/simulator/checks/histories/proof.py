@@ -20,7 +20,7 @@ from simharness.simulator.checks.histories.operations import (
     read_operations,
 )
 from simharness.simulator.checks.named_check import MAX_EVIDENCE
-from simharness.simulator.process_formats.service_test import IS_WORKLOAD_VERDICT, WORKLOAD_FAILED
+from simharness.simulator.hosts.external import IS_WORKLOAD_VERDICT, WORKLOAD_FAILED
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.checks import Event
 from simharness.support.units import seconds

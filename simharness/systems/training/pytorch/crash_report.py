@@ -6,9 +6,9 @@ from pathlib import Path
 
 import msgspec
 
-from simharness.search.coverage.fault_coverage import counted
 from simharness.support.errors import InputError
 from simharness.support.output_directory import ignore_in_git
+from simharness.support.safe_repr import counted
 from simharness.systems.training.pytorch.crash_search import Example, Result
 from simharness.systems.training.pytorch.runner.attempt import Attempt
 from simharness.systems.training.pytorch.runner.crashes import Crash, Point

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from itertools import pairwise, zip_longest
 from typing import Final, NamedTuple
 
-from simharness.search.coverage.fault_coverage import counted
+from simharness.support.safe_repr import counted
 from simharness.systems.training.pytorch.records import Batch, LoaderPass, Logs, RankLog
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError, NotApplicableError
 

@@ -22,9 +22,9 @@ import msgspec
 
 from simharness.processes.containment import notifications
 from simharness.processes.containment.confinement import signal_thread
-from simharness.search.coverage.fault_coverage import counted
 from simharness.support.child_process import real_seconds, socket_pair
 from simharness.support.errors import ArgumentError, OutsideError, UnavailableError
+from simharness.support.safe_repr import counted
 from simharness.systems.training.pytorch import model_files
 from simharness.systems.training.pytorch.records import Logs, Raised, RankLog, Record, Waiting
 from simharness.systems.training.pytorch.runner import file_calls

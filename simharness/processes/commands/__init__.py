@@ -1,0 +1,1 @@
+"""The commands and options of the command line that concern real processes."""

@@ -1,0 +1,215 @@
+"""Decide whether an injected outage excuses a service's failure.
+
+Even correct services answer 500 or crash while their database is down. The orchestrator therefore
+passes their failures to `Outages.judge`, which excuses a failure only if all of these hold:
+
+- What: the failure has a `Symptom`, such as a lost connection or an exit status.
+- Where: a fault hit this service, or a service that it talks to directly or indirectly.
+- How: that kind of fault can cause this symptom.
+- When: the fault is active, or ended at most 30 seconds ago. A long fault counts as active until
+  clients with exponential backoff have retried.
+
+For example, a refused connection in `api` is excused while `db` restarts. A `KeyError` is not, and
+neither is the same refused connection a minute later.
+
+A corrupted file is the exception. The right reaction to it is to stop or to fail a request, with an
+error of any class, whenever the file is read. So from then on the errors and exits of that service
+are excused, and its outage never ends. Only the test's assertions can tell that it serves wrong data.
+
+A failure is a `ProgramFailed` event. Its field `symptom` is set only if the error looks like an
+outage. Otherwise, `unknown_class` may name an exception class that the user could declare as one.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, assert_never
+
+from simharness.processes.shared.program_events import IS_VIOLATION, Excuse, Symptom, is_excusable
+from simharness.processes.shared.service_events import TEST_PEER
+from simharness.services.faults.long_faults import short_shutdown_end_ns
+from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED
+from simharness.simulator.scenario.fault_ends import ends
+from simharness.simulator.scenario.mutations import (
+    BandwidthDrop,
+    ClockDrift,
+    ClockOffset,
+    ConnectionDrop,
+    ConnectionReset,
+    DiskCorruption,
+    DiskCrash,
+    DiskFull,
+    DiskSyncFailure,
+    DnsDelay,
+    DnsFailure,
+    DuplicateBurst,
+    GiveCommand,
+    Heal,
+    LatencySpike,
+    LossBurst,
+    MessageDelay,
+    MessageLoss,
+    Mutation,
+    OneWayCut,
+    Partition,
+    PeerKill,
+    PeerPause,
+    PeerResurrect,
+    PeerSlow,
+    ProcessExit,
+    ProcessSignal,
+    RelayBoot,
+    RelayBuffer,
+    RelayCapacityChange,
+    RelayKill,
+    RelayPeerConnDown,
+    Restart,
+    SlowDisk,
+    Stall,
+    WorkerExit,
+    kills_child,
+    kind_of,
+)
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.units import NS_PER_S
+
+_RECOVERY_NS: Final = 30 * NS_PER_S
+"""The usual timeout of pools and clients. A call that began during an outage can fail this much later."""
+_CRASHES: Final = (PeerKill, ProcessExit, Restart, DiskCrash, DiskCorruption)
+
+
+class Outages:
+    """Judges the failures of the services in one run.
+
+    The orchestrator calls `add_contact` for every packet, and refreshes `backoff_ends_ns` and
+    `corrupted_peers` before each call to `judge`.
+    """
+
+    def __init__(self, scenario: Scenario) -> None:
+        self._scenario = scenario
+        self._contacts: dict[tuple[str, str], None] = {}
+        """An ordered set of the pairs of peers that have communicated. It holds both orders of each pair."""
+        self.corrupted_peers: Sequence[str] = ()
+        """The peers in which a fault has damaged a file so far."""
+        self.backoff_ends_ns: Mapping[Mutation, int] = {}
+        """The long faults so far, each with the time by which its clients have tried again."""
+
+    def add_contact(self, sender: str, receiver: str) -> None:
+        """Record a packet. The test peer is ignored: it talks to all services but spreads no outage."""
+        if TEST_PEER not in (sender, receiver):
+            self._contacts[sender, receiver] = self._contacts[receiver, sender] = None
+
+    def judge(
+        self, peer: str, failure: Mapping[str, Any], mutations: Sequence[Mutation], now_ns: int
+    ) -> dict[str, Any]:
+        """Return the event to record in place of a `ProgramFailed` event.
+
+        An excused failure becomes a tolerated error. Any other failure gains the field
+        `not_excused` with the reason, unless no fault has occurred yet. `mutations` holds the run's
+        faults and repairs, and may include future ones.
+        """
+        if peer in self.corrupted_peers and is_excusable(failure):
+            return {**failure, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.CORRUPTION.value}
+        faults = [fault for fault in mutations if fault.at_ns <= now_ns and not fault.is_end(self._scenario)]
+        if not faults or failure.get(IS_VIOLATION):
+            return dict(failure)
+        symptom = Symptom(failure["symptom"]) if failure.get("symptom") in list(Symptom) else None
+        if objection := self._why_not_excused(peer, symptom, faults, mutations, now_ns):
+            error_class = failure.get("unknown_class")
+            if error_class and not self._why_not_excused(peer, Symptom.OUTAGE_ERROR, faults, mutations, now_ns):
+                objection = (
+                    f'its class is not a known outage error. If it is one, give {peer} outage_errors=["{error_class}"]'
+                )
+            return {**failure, "not_excused": objection}
+        return {**failure, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.OUTAGE.value}
+
+    def _why_not_excused(
+        self, peer: str, symptom: Symptom | None, faults: Sequence[Mutation], mutations: Sequence[Mutation], now_ns: int
+    ) -> str | None:
+        """Return why none of `faults` explains a failure, or None if one does."""
+        if symptom is None:
+            return "it is no lost connection, timeout or other error of an outage"
+        contacts = self._contacts_of(peer)
+        possible_causes = [fault for fault in faults if _reaches(fault, contacts)]
+        if not possible_causes:
+            return f"no fault has hit {peer} or a service that it talks to"
+        kinds = ", ".join(dict.fromkeys(map(kind_of, possible_causes)))
+        possible_causes = [fault for fault in possible_causes if symptom in _symptoms_of(fault)]
+        if not possible_causes:
+            return f"{kinds} causes no {symptom}"
+        if symptom is Symptom.EXIT_STATUS:
+            # A status does not say what went wrong. After its own crash, the likely cause is the service's recovery code.
+            possible_causes = [fault for fault in possible_causes if not _is_crash_of(peer, fault)]
+            if not possible_causes:
+                return f"{peer} must recover from its own crash"
+        if any(self._is_recent(fault, mutations, now_ns) for fault in possible_causes):
+            return None
+        return f"the faults ended more than {_RECOVERY_NS // NS_PER_S} s before it"
+
+    def _contacts_of(self, peer: str) -> list[str]:
+        """Return `peer` and every peer that it talks to, directly or indirectly.
+
+        Indirect contacts matter because a proxy gets timeouts while its backend's database is down.
+        """
+        reachable = [peer]
+        for current in reachable:  # the list grows during the loop
+            reachable += [
+                receiver for sender, receiver in self._contacts if sender == current and receiver not in reachable
+            ]
+        return reachable
+
+    def _is_recent(self, fault: Mutation, mutations: Sequence[Mutation], now_ns: int) -> bool:
+        """Return whether a fault is still active, or ended within `_RECOVERY_NS`."""
+        if isinstance(fault, DiskCorruption) and fault.peer in self.corrupted_peers:
+            return True
+        end_ns = fault.over_ns()
+        if fault.is_lasting():  # like a partition, it has no duration and stays until a repair
+            repairs = [other for other in mutations if other is not fault and ends(other, fault, self._scenario)]
+            end_ns = min([now_ns, *[other.at_ns for other in repairs]])
+        if isinstance(fault, ProcessSignal):  # its restart waits for the shutdown
+            end_ns = max(end_ns, short_shutdown_end_ns(fault))
+        return now_ns <= self.backoff_ends_ns.get(fault, end_ns) + _RECOVERY_NS
+
+
+def _reaches(fault: Mutation, peers: Sequence[str]) -> bool:
+    """Return whether a fault hits one of these peers. A fault that names no peer hits the whole network."""
+    return not fault.peers_hit() or any(target in peers for target in fault.peers_hit())
+
+
+def _is_crash_of(peer: str, fault: Mutation) -> bool:
+    """Return whether a fault killed this peer, and no other.
+
+    Killing only a child process does not count, since a service may then exit to get restarted.
+    """
+    return isinstance(fault, _CRASHES) and not kills_child(fault) and fault.peers_hit() == (peer,)
+
+
+def as_lost_worker(failure: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a failure that an outage had excused, with the reason why it counts after all."""
+    reason = "it has ended a long-lived thread or task that nothing replaced. Catch the error inside the loop"
+    return {**failure, "not_excused": reason}
+
+
+def _symptoms_of(fault: Mutation) -> tuple[Symptom, ...]:
+    """Return the failures that a fault can cause in a correct service.
+
+    Every kind is listed explicitly, so that a new kind fails the type check instead of silently
+    excusing errors.
+    """
+    match fault:
+        case DiskFull() | DiskSyncFailure():  # the service may also crash, and then its clients lose their connections
+            return (Symptom.OUTAGE_ERROR, Symptom.DISK_ERROR, Symptom.EXIT_STATUS)
+        case ProcessExit(only_child=True):
+            return (Symptom.OUTAGE_ERROR, Symptom.LOST_CHILD, Symptom.EXIT_STATUS)
+        case ClockOffset() | ClockDrift():  # deadlines and sessions may expire early, but all services stay reachable
+            return (Symptom.OUTAGE_ERROR,)
+        case (
+            PeerKill() | ProcessExit() | ProcessSignal() | WorkerExit() | Restart() | DiskCrash() | DiskCorruption()
+            | PeerPause() | PeerSlow() | Stall() | SlowDisk()
+            | Partition() | OneWayCut() | LossBurst() | LatencySpike() | BandwidthDrop() | DuplicateBurst()
+            | MessageLoss() | MessageDelay() | ConnectionReset() | ConnectionDrop() | DnsFailure() | DnsDelay()
+            | RelayKill() | RelayBuffer() | RelayCapacityChange() | RelayPeerConnDown()
+        ):  # fmt: skip
+            return (Symptom.OUTAGE_ERROR, Symptom.EXIT_STATUS)
+        case Heal() | PeerResurrect() | RelayBoot() | GiveCommand():  # these are not faults
+            return ()
+        case _:
+            assert_never(fault)

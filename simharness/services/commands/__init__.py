@@ -1,0 +1,1 @@
+"""`simharness doctor`, which checks that a machine can run service tests."""

@@ -1,0 +1,84 @@
+"""Connect the table `[test]` to the core; see `DriverKind`. `simharness check` loads this module, so it imports little."""
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from simharness.processes.shared.interactions import Site
+from simharness.processes.shared.service_events import TEST_PEER, TEST_REJECTED, Rejection
+from simharness.services.faults.fault_blocks import forbidden_faults
+from simharness.services.goals import GOAL_MESSAGES
+from simharness.services.scenario_file.reader import complete_test_peer, read_test
+from simharness.services.scenario_file.runner_settings import is_test_peer, without_runner
+from simharness.services.shared.service_table import ServiceTestDecl, table_of
+from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.plugins.driver_kind import Driver, DriverKind
+from simharness.simulator.scenario.mutations import Stall, as_table
+from simharness.simulator.scenario.scenario import PeerDecl, Scenario
+
+if TYPE_CHECKING:
+    from simharness.simulator.engine.execution import Limits
+    from simharness.simulator.rng.streams import RedrawnRoot
+
+_REJECTION_NOTES: Final[Mapping[str, str]] = {
+    Rejection.ASSUME: "`assume` rejects this example",
+    Rejection.NOTHING_TO_JUDGE: "a checker has nothing to judge: {}",
+    Rejection.SKIP: "the test function skips: {}",
+    Rejection.XFAIL: "the test function expects to fail: {}",
+    Rejection.EXIT: "the test function ends pytest: {}",
+    Rejection.CANNOT_CHECK: "the check is refused: {}",
+    Rejection.NEEDS_EXECUTABLES: "`world.check_consistency` needs executables, but the file has programs",
+    Rejection.NOT_IMPORTED: "the test module fails to import: {}",
+    Rejection.NOT_RUN: "the test has not run: {}",
+    Rejection.OTHER_PEERS: "the system of the test now has other peers than the file: {}",
+    Rejection.OTHER_PARAMETERS: "the test function now has other parameters than the file: {}",
+}
+
+
+class _ServiceDriverKind(DriverKind):
+    Table = ServiceTestDecl
+    peer = TEST_PEER
+    rejection_event = TEST_REJECTED
+    rejection_notes = _REJECTION_NOTES
+    goal_messages = GOAL_MESSAGES
+
+    peer_config = staticmethod(complete_test_peer)
+    read = staticmethod(read_test)
+    forbidden_faults = staticmethod(forbidden_faults)
+
+    def write(self, scenario: Scenario) -> tuple[dict[str, Any], tuple[PeerDecl, ...]]:
+        test = table_of(scenario)
+        table = _without_empty(msgspec.to_builtins(test))
+        for name, service in test.services.items():
+            table["services"][name] = _without_empty(as_table(service))
+        peers = [
+            msgspec.structs.replace(peer, kind_config=without_runner(peer.kind_config, test.module))
+            if is_test_peer(peer.id, peer.kind)
+            else peer
+            for peer in scenario.peers
+        ]
+        return table, tuple(peers)
+
+    def new(self, scenario: Scenario, kinds: KindRegistry, limits: "Limits", root: "RedrawnRoot | None") -> Driver:
+        from simharness.services.driver import driver_for  # noqa: PLC0415  # slow to import
+
+        return driver_for(scenario, kinds, limits, root)
+
+    def groups(self, scenario: Scenario) -> Mapping[str, str]:
+        return table_of(scenario).service_by_peer()
+
+    def fault_sites(self, scenario: Scenario) -> tuple[Site, ...]:
+        sites = [fault.after.site.listed for fault in scenario.triggered if fault.after.site]
+        if table_of(scenario).max_stall_ns is not None:
+            stalls = [fault for fault in scenario.mutations if isinstance(fault, Stall)]
+            sites += [Site.of_line(stall.peer, stall.line) for stall in stalls if stall.line]
+        return tuple(dict.fromkeys(sites))
+
+
+DRIVER_KIND: Final = _ServiceDriverKind()
+
+
+def _without_empty(table: dict[str, Any]) -> dict[str, Any]:
+    """Drop the empty, zero and false values, which are the defaults."""
+    return {key: value for key, value in table.items() if value}

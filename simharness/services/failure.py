@@ -1,0 +1,44 @@
+"""What a service test adds to a failure: the finding of a consistency check, or the remarks on an existing test."""
+
+import ast
+from operator import attrgetter
+from typing import Final
+
+from msgspec.structs import replace
+
+from simharness.search.failures import Failure
+from simharness.search.verdict_failure import FailedRun
+from simharness.services.consistency.findings.trial_failure import trial_failure
+from simharness.services.shared.service_table import DEFAULT_STALL_MS, TEST_ARGUMENT, table_of
+from simharness.simulator.scenario.mutations import Stall, mutation_of
+from simharness.simulator.scenario.scenario import Scenario, faults_of
+from simharness.support.units import NS_PER_MS
+
+_MISSING_IN_PEER: Final = (
+    "if it needs a server on localhost or a variable, list it in `simharness_services` or `simharness_env`"
+)
+
+
+def refine_failure(failure: Failure, run: FailedRun | None) -> Failure:
+    """Implement the hook `failure`."""
+    test = table_of(failure.scenario)
+    if test.consistency is not None:
+        return trial_failure(failure, run)
+    if test.pytest is None:
+        return failure
+    name = ast.literal_eval(test.arguments[TEST_ARGUMENT])
+    node_id = f"{test.pytest.file}::{name}" if name else test.pytest.file
+    return replace(failure, pytest_id=node_id, notes=_stall_notes(failure.scenario) if failure.shown_by_file else ())
+
+
+def _stall_notes(scenario: Scenario) -> tuple[str, ...]:
+    """Return notes if a test under `--simulate` fails without a stall, or needs a longer stall than the default."""
+    stalls = [fault for fault in map(mutation_of, faults_of(scenario)) if isinstance(fault, Stall)]
+    longest = max(stalls, key=attrgetter("delay_ns"), default=None)
+    if longest is None:
+        return "the test fails without any stall", _MISSING_IN_PEER
+    pause_ms = (longest.delay_ns + NS_PER_MS - 1) // NS_PER_MS  # rounded up
+    if pause_ms <= DEFAULT_STALL_MS:
+        return ()
+    length = f"{pause_ms} ms" if longest.line else f"up to {pause_ms} ms"
+    return (f"the failure needs a pause of {length}",)

@@ -1,0 +1,1 @@
+"""The table `[test]` of a scenario file. Start with `reader.py`."""

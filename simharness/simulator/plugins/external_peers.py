@@ -1,0 +1,46 @@
+"""Questions about the peers of a scenario whose code runs outside the simulator; see `Kind.is_external`.
+
+Only plugins provide such host kinds. So these functions never import a user's code, and are safe for an untrusted bundle.
+"""
+
+from functools import cache
+
+from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.plugins.registry import Kinds, plugin_of_kind
+from simharness.simulator.scenario.scenario import Scenario
+
+
+@cache
+def external_kind(tag: str) -> Kind | None:
+    """Return the host kind of this name if it is external, or else None."""
+    kind = Kinds().get(tag) if plugin_of_kind(tag) else None
+    return kind if kind is not None and kind.is_external else None
+
+
+def external_peers(scenario: Scenario) -> list[str]:
+    """Return the ids of the external peers."""
+    return [peer.id for peer in scenario.peers if external_kind(peer.kind)]
+
+
+def are_all_external(scenario: Scenario) -> bool:
+    """Tell whether no host of a scenario runs inside the simulator."""
+    return len(external_peers(scenario)) == len(scenario.peers)
+
+
+def may_use_snapshots(scenario: Scenario) -> bool:
+    """Tell whether a run of a scenario may resume from a copy of an earlier run."""
+    return any(kind.has_snapshots for peer in scenario.peers if (kind := external_kind(peer.kind)))
+
+
+def may_have_secrets(scenario: Scenario) -> bool:
+    """Tell whether a failure message may quote a secret. It must then stay out of files that get committed."""
+    return any(kind.has_secrets(peer.kind_config) for peer in scenario.peers if (kind := external_kind(peer.kind)))
+
+
+def changed_inputs(scenario: Scenario) -> list[str]:
+    """Return a note for each input of a peer that has changed since the scenario was saved."""
+    notes: list[str] = []
+    for peer in scenario.peers:
+        if kind := external_kind(peer.kind):
+            notes += kind.changed_inputs(peer.kind_config)
+    return list(dict.fromkeys(notes))
