@@ -138,7 +138,7 @@ def _for_generation_only(values: Mapping[str, Any]) -> dict[str, Any]:
         "print_blob": False,
         "deadline": None,
         "suppress_health_check": (*ANY_SPEED["suppress_health_check"], *values.get("suppress_health_check", ())),
-        "backend": _hypothesis.BACKEND,
+        "backend": "hypothesis",  # whatever the profile has
     }
 
 

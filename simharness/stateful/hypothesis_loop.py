@@ -92,7 +92,8 @@ class SearchableProperty(Searchable):
             if not hypothesis_saw_error and budget.ends_early():
                 raise _SearchEnded
 
-        _run_to_end(_as_hypothesis_test(example, self, chosen))
+        with _hypothesis.independent_examples(chosen.hypothesis) as loop_settings:
+            _run_to_end(loop_settings(_as_hypothesis_test(example, self, chosen)))
 
 
 def _run_to_end(loop: Callable[[], object]) -> None:
@@ -122,10 +123,10 @@ def hand_over(judge: Judge | Keep, example: Example, origin: Callable[[], Origin
 
 
 def _as_hypothesis_test(example: Callable[[st.DataObject], None], test: Searchable, chosen: SearchSettings) -> Any:
-    """Return Hypothesis' loop over a function, with the settings and the decorators of a test."""
+    """Return Hypothesis' loop over a function, with the seed and the decorators of a test."""
     example.__name__ = test.name
     setattr(example, _hypothesis.DATABASE_KEY, test.name.encode())
-    loop: Any = chosen.hypothesis(hypothesis.given(st.data())(example))
+    loop: Any = hypothesis.given(st.data())(example)
     if chosen.seed is not None:
         loop = hypothesis.seed(chosen.seed)(loop)
     if test.settings.reproduce_failure is not None:

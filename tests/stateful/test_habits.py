@@ -90,7 +90,7 @@ def test_settings_may_be_assigned_to_the_test_case():
 
 
 @pytest.mark.parametrize(
-    "values", [{"deadline": 500}, {"database": InMemoryExampleDatabase()}, {"backend": "simharness"}]
+    "values", [{"deadline": 500}, {"database": InMemoryExampleDatabase()}, {"backend": "hypothesis-urandom"}]
 )
 def test_a_setting_that_cannot_work_is_refused(values):
     """As a decorator and as an argument."""

@@ -50,9 +50,6 @@ ANY_SPEED: Final[dict[str, Any]] = {
 }
 """Results must not depend on the speed of the machine. So there is no deadline, and no health check that measures time."""
 
-BACKEND: Final = "simharness"
-"""The name of `IndependentExamples` for `hypothesis.settings(backend=...)`."""
-
 SEED: Final = "_hypothesis_internal_use_seed"
 REPRODUCE_FAILURE: Final = "_hypothesis_internal_use_reproduce_failure"
 EXAMPLES: Final = "hypothesis_explicit_examples"
@@ -70,18 +67,23 @@ Hypothesis replaces a choice of the wrong type or range with the simplest valid 
 """
 _MAX_EXAMPLE_SIZE: Final = 1 << 16
 """More bytes or choices than Hypothesis lets one example use."""
+_BACKEND: Final = "simharness"
 
 
-class IndependentExamples(HypothesisProvider):
-    """Hypothesis' own provider, registered as another backend to make examples independent.
+@contextmanager
+def independent_examples(parent: settings) -> Iterator[settings]:
+    """Yield settings with which Hypothesis draws each example from scratch. They work only inside the block.
 
     With its default backend, Hypothesis keeps the first tenth of the examples as short as possible,
     and follows many examples with up to five mutations. That suits tests that take a millisecond. A
-    simulation can take seconds, and such examples find few bugs.
+    simulation can take seconds, and such examples find few bugs. Hypothesis does neither if the
+    same backend has another name.
     """
-
-
-AVAILABLE_PROVIDERS[BACKEND] = f"{__name__}.{IndependentExamples.__name__}"
+    AVAILABLE_PROVIDERS[_BACKEND] = AVAILABLE_PROVIDERS["hypothesis"]
+    try:
+        yield settings(parent, backend=_BACKEND)
+    finally:
+        AVAILABLE_PROVIDERS.pop(_BACKEND, None)  # a nested search may have removed it
 
 
 class _WithoutConstants(HypothesisProvider):
