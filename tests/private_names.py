@@ -28,7 +28,7 @@ _PUBLIC_IMPORTS = {
     "hypothesis.errors": set(dir(hypothesis.errors)) - {"StopTest"},  # that one is a signal inside its engine
 }
 _PUBLIC_ATTRIBUTES = {
-    *_TOP_LEVEL,
+    *(set(_TOP_LEVEL) - {"is_hypothesis_test"}),  # the attribute of a test with that name is private
     *hypothesis.strategies.__all__,
     *(
         name

@@ -1,7 +1,7 @@
 """Wrap the private parts of `hypothesis.stateful`. An upgrade may break this module.
 
-The harness needs more control than Hypothesis' public API gives: it chooses rules itself, replays
-saved steps outside Hypothesis' loop, and redirects `run_state_machine_as_test` to its own search.
+The harness needs more control than Hypothesis' public API gives: it chooses rules itself, and
+replays saved steps outside Hypothesis' loop.
 `search/draws/_hypothesis.py` wraps the internals that are not about state machines.
 
 Hypothesis stores a bundle as a list of `VarReference`s, which are keys into the machine's
@@ -10,11 +10,9 @@ Hypothesis stores a bundle as a list of `VarReference`s, which are keys into the
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from functools import wraps
 from inspect import getattr_static
 from typing import Any, Final, NamedTuple
 
-import hypothesis
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.control import current_build_context
@@ -136,13 +134,16 @@ def drawn_source(value: object) -> str:
     return printer.getvalue()
 
 
-def plain_test_case(machine: type[RuleBasedStateMachine]) -> Any:
-    """Return the `TestCase` that Hypothesis makes for a machine, also if a base class has replaced that attribute."""
-    # Before 6.179, Hypothesis counts `@settings` on a base class as a first one on this class.
-    for base in reversed(machine.__mro__[1:]):
-        if hasattr(base, _SETTINGS_APPLIED):
+def allow_settings(machine: type[RuleBasedStateMachine]) -> None:
+    """Let a property have `@settings` although its base has them. Before 6.179, Hypothesis refuses that."""
+    for base in machine.__mro__[1:]:
+        if hasattr(base, "_is_property") and _SETTINGS_APPLIED in vars(base):
             delattr(base, _SETTINGS_APPLIED)
-    return getattr_static(RuleBasedStateMachine, "TestCase").__get__(None, machine)
+
+
+def mark_as_hypothesis_test(function: Any) -> None:
+    """Make Hypothesis' pytest plugin give a test the marker `hypothesis`, and show its statistics."""
+    function.is_hypothesis_test = True
 
 
 def has_target() -> bool:
@@ -150,55 +151,10 @@ def has_target() -> bool:
     return bool(current_build_context().data.target_observations)
 
 
-class _SimulationMachineBuilt(BaseException):
-    """Escapes from Hypothesis' loop, which lets a `BaseException` through without retrying."""
-
-
-def take_over_searches(base: type[RuleBasedStateMachine], search: Callable[..., None]) -> None:
-    """Patch `run_state_machine_as_test` to call `search` for subclasses of `base`.
-
-    Hypothesis has no hook before a search. Given `settings=` or a factory, it would otherwise use a
-    deadline, and a seed that our reports do not show. Other state machines run as before.
-
-    The call is `search(machine, factory, settings, **options)`, where `machine` is the class, or
-    the first instance if the factory is a function.
-    """
-
-    def get_test(factory: Any, *, settings: settings | None = None, **options: Any) -> Callable[..., None]:
-        if isinstance(factory, type):
-            if issubclass(factory, base):
-                return lambda *_: search(factory, factory, settings, **options)
-            return get_state_machine_test(factory, settings=settings, **options)  # type: ignore[arg-type]  # Hypothesis checks it
-
-        # Only calling the factory reveals what it builds. Start Hypothesis' normal test, and
-        # escape from it if the machine turns out to be ours.
-        @wraps(factory)
-        def build() -> Any:
-            machine = factory()
-            if isinstance(machine, base):
-                raise _SimulationMachineBuilt(machine)
-            return machine
-
-        hypothesis_test = get_state_machine_test(build, settings=settings, **options)  # type: ignore[arg-type]  # any factory will do
-
-        @wraps(hypothesis_test)
-        def test() -> None:
-            __tracebackhide__ = True
-            try:
-                return hypothesis_test()
-            except _SimulationMachineBuilt as built:
-                (machine,) = built.args
-            return search(machine, factory, settings, **options)
-
-        return test
-
-    hypothesis.stateful.get_state_machine_test = get_test  # type: ignore[assignment]  # the same arguments
-
-
-def example_runner(machine: Any, test_settings: settings, **options: Any) -> Callable[[st.DataObject], object]:
+def example_runner(machine: Any, test_settings: settings) -> Callable[[st.DataObject], object]:
     """Return Hypothesis' loop of rules and invariants as a function. It runs one example inside another test.
 
     `machine` is a class or a function that builds one.
     """
-    test: Any = get_state_machine_test(machine, settings=test_settings, **options)
+    test: Any = get_state_machine_test(machine, settings=test_settings)
     return test.hypothesis.inner_test  # type: ignore[no-any-return]  # `given` adds it

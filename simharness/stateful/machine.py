@@ -38,7 +38,7 @@ from simharness.search.faults.kinds import FAULTS
 from simharness.search.judge import Judge
 from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
 from simharness.search.options import DEFAULT_MAX_EXAMPLES
-from simharness.search.settings import DEFAULT_MAX_STEPS
+from simharness.search.settings import DEFAULT_MAX_STEPS, SettingError
 from simharness.search.verdict_failure import failure_from_verdicts
 from simharness.simulator.hosts.host import Answer
 from simharness.simulator.hosts.kind import Kind
@@ -59,7 +59,7 @@ from simharness.stateful.can_fail import can_fail
 from simharness.stateful.fault_injectors.after_events import triggered
 from simharness.stateful.hypothesis_loop import Keep
 from simharness.stateful.machine_example import AssertionFailedError, MachineExample, Setup
-from simharness.stateful.machine_search import MIN_STEPS, limits_of, search_machine, test_case_of
+from simharness.stateful.machine_search import MIN_STEPS, limits_of, test_case_of
 from simharness.stateful.read_only import Hosts
 from simharness.stateful.steps.rules_hold import RulesHold
 from simharness.stateful.steps.runner import StepRunner
@@ -189,8 +189,6 @@ class SimulationMachine(RuleBasedStateMachine):
     """All rules and invariants of the class, including the built-in ones."""
     _user_functions: tuple[Callable[..., Any], ...] = ()
     """The rules, invariants and `teardown` that a user wrote."""
-    _factory: "partial[Any]"
-    """Builds a fresh machine like this one, to replay its steps."""
 
     def __init_subclass__(cls) -> None:
         """Set the name and the Hypothesis settings of the class, and keep only the fault rules that it can use.
@@ -224,12 +222,6 @@ class SimulationMachine(RuleBasedStateMachine):
         if cls.after_event in (None, _AFTER_EVENT):
             has_triggers = cls.faults.has_triggers and bool(cls.faults.kinds)
             cls.after_event = _AFTER_EVENT if has_triggers else None  # type: ignore[method-assign, assignment]  # None removes a rule
-
-    def __new__(cls, *args: Any, **kwargs: Any) -> Self:
-        """Keep the arguments: shrinking builds the machine again."""
-        machine = super().__new__(cls)
-        machine._factory = partial(cls, *args, **kwargs)
-        return machine
 
     def __init__(self) -> None:
         super().__init__()
@@ -459,10 +451,15 @@ class SimulationMachine(RuleBasedStateMachine):
         draws = current_draws()
         cls = type(self)
         self.teardown = self._end_example  # type: ignore[method-assign]  # so a subclass need not call `super().teardown()`
+        if not hasattr(self, "_judge"):  # Hypothesis' own search would judge no assertion and no check
+            raise SettingError(
+                f"{self.name}: `run_state_machine_as_test` cannot judge a property. "
+                f"Let pytest collect the class, or call `{cls.__name__}.TestCase().runTest()`"
+            )
         setup = Setup(
             kinds=self._session.kinds,
             limits=limits_of(self),
-            factory=self._factory,
+            factory=cls,
             claims=self._own_claims(),
             has_own_fault_rules=any(getattr(cls, kind) not in (None, _FAULT_RULES[kind]) for kind in FAULTS),
             has_own_may=cls.may is not SimulationMachine.may,
@@ -596,7 +593,6 @@ def _is_built_in(function: Callable[..., Any]) -> bool:
     return function.__module__ in (__name__, RuleBasedStateMachine.__module__)
 
 
-_hypothesis.take_over_searches(SimulationMachine, search_machine)
 (_BEGIN,) = rules_of(SimulationMachine).initializers
 _AFTER_EVENT: Final = SimulationMachine.after_event
 _FAULT_RULES: Final = {kind: _make_fault_rule(kind) for kind in FAULTS}

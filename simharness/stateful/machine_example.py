@@ -15,7 +15,6 @@ example, and shrinks and reports it if it failed. What the judge gets depends on
 
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import partial
 from typing import Any, ClassVar, NamedTuple, Protocol
 
 from hypothesis import strategies as st
@@ -76,7 +75,7 @@ class Setup(NamedTuple):
 
     kinds: KindRegistry
     limits: Limits
-    factory: partial[Any]
+    factory: type[Any]
     """Builds the machine again, to replay its steps."""
     claims: Sequence[str]
     """The names of the user's functions that can fail."""

@@ -17,7 +17,6 @@ Besides rules, a step can be `CHECK`, which runs only the invariants, or the fin
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Any
 
 from msgspec import structs
@@ -55,7 +54,7 @@ class MachineOrigin(DrawnOrigin):
     """`max_duration_ms` and `quiet_ms` of the property."""
     fixed_choices: Choices = ()
     """The choices that drew the base. Unlike `choices`, they are set even if the base must not shrink."""
-    factory: partial[Any]
+    factory: type[Any]
     """Builds the machine, to run `steps` again."""
     steps: tuple[Step, ...] = ()
     initial: tuple[str, ...] = ()

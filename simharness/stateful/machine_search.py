@@ -1,21 +1,19 @@
 """Connect a `SimulationMachine` to the generic search in `search/runner.py`.
 
-`searchable_machine` describes a property to the search or to a sweep. `search_machine` replaces
-Hypothesis' `run_state_machine_as_test`, and `test_case_of` replaces its `TestCase`.
+`searchable_machine` describes a property to the search or to a sweep. `test_case_of` builds the
+`TestCase` that starts the search, in place of Hypothesis' own.
 
-Settings passed to one search override those of the class, which come from attributes such as
-`max_examples` or from `@settings`. Machines are typed as `Any` because `machine.py` imports this
-module.
+The settings of a subclass of that `TestCase` override those of the machine, which come from
+attributes such as `max_examples` or from `@settings`. Machines are typed as `Any` because
+`machine.py` imports this module.
 
-This module shares four private attributes with `SimulationMachine`:
+This module shares three private attributes with `SimulationMachine`:
 
 - `_judge`, set here on each instance, receives the finished example.
-- `_factory`, also set here, builds a fresh machine on which the shrinker replays the rules.
 - `_own_settings` stores those values of `@settings` that have no public class attribute.
 - `_is_scripted` is true if the drawn scenario is the whole example, so rules only advance time.
 """
 
-from collections.abc import Callable
 from functools import partial
 from types import FunctionType
 from typing import Any, Final
@@ -44,55 +42,45 @@ _NO_EXAMPLES: Final = (
 )
 
 
-def search_machine(machine: Any, factory: Callable[[], Any], given: settings | None, **options: Any) -> None:
-    """Do the work of `run_state_machine_as_test`; see `searchable_machine` for the arguments.
+def _search_machine(machine: Any, given: settings | None) -> None:
+    """Search for a failure of a property; see `searchable_machine` for the arguments.
 
     Raises:
         PropertyFailedError: If an example fails.
         SettingError: If the property has an `@example`, or a setting that cannot work.
     """
     __tracebackhide__ = True
-    members = [member for owner in _class_of(machine).__mro__ for member in owner.__dict__.values()]
+    members = [member for owner in machine.__mro__ for member in owner.__dict__.values()]
     functions = [member for member in members if isinstance(member, FunctionType)]
-    if any(hasattr(item, EXAMPLES) for item in (factory, machine, *functions)):
+    if any(hasattr(item, EXAMPLES) for item in (machine, *functions)):
         raise SettingError(f"{machine.name}: {_NO_EXAMPLES}")
-    search(searchable_machine(machine, factory, given, **options))
+    search(searchable_machine(machine, given))
 
 
-def searchable_machine(
-    machine: Any, factory: Callable[[], Any] | None = None, given: settings | None = None, **options: Any
-) -> SearchableProperty:
+def searchable_machine(machine: Any, given: settings | None = None) -> SearchableProperty:
     """Describe a property to the search: its settings, its limits, and how to run one example.
 
     Args:
-        machine: A subclass of `SimulationMachine`, or the first instance that `factory` has built.
-        factory: Builds a machine for each example. None calls the class.
+        machine: A subclass of `SimulationMachine`.
         given: The settings of this search alone.
-        options: For Hypothesis' loop of rules.
 
     Raises:
         SettingError: If `given` has a setting that cannot work.
     """
-    cls = _class_of(machine)
-    new_machine = factory or machine
-    # An instance that the factory has already built serves as the first example.
-    prebuilt = [] if machine is cls else [machine]
-    rebuild = _named_factory(cls, new_machine)
-    # Register the factory now: a known failure may refer to a machine that cannot be imported.
-    reference_to(rebuild)
+    # Register the class now: a known failure may refer to a machine that cannot be imported.
+    reference_to(machine)
 
     def runner(judge: Judge | Keep, search_settings: SearchSettings) -> ExampleRunner:
         def build() -> Any:
-            instance = prebuilt.pop() if prebuilt else new_machine()
+            instance = machine()
             instance._judge = judge  # noqa: SLF001  # see the module docstring
-            instance._factory = rebuild  # noqa: SLF001  # see the module docstring
             return instance
 
         hypothesis_settings = search_settings.hypothesis
         if machine._is_scripted:  # noqa: SLF001  # see the module docstring
             # One step starts the run, and the others only advance time.
             hypothesis_settings = settings(hypothesis_settings, stateful_step_count=1 + MIN_STEPS)
-        run_steps = _hypothesis.example_runner(build, hypothesis_settings, **options)
+        run_steps = _hypothesis.example_runner(build, hypothesis_settings)
 
         def run_example(data: Any) -> None:
             __tracebackhide__ = True
@@ -103,12 +91,12 @@ def searchable_machine(
 
     return SearchableProperty(
         name=machine.name,
-        settings=_own_settings(machine, new_machine, given),
+        settings=_own_settings(machine, given),
         limits=limits_of(machine),
         runner=runner,
         faults=machine.faults,
         requires=None if machine.requires is None else tuple(machine.requires),
-        class_name=cls.__name__,
+        class_name=machine.__name__,
         update_saved=partial(update_for_property, machine),
     )
 
@@ -118,24 +106,7 @@ def limits_of(machine: Any) -> Limits:
     return Limits(machine.max_dispatches, machine.max_pending)
 
 
-def _class_of(machine: Any) -> Any:
-    return machine if isinstance(machine, type) else type(machine)
-
-
-def _named_factory(cls: Any, factory: Callable[[], Any]) -> "partial[Any]":
-    """Wrap a factory so that it has the name of the class, by which scenario files refer to it."""
-    if factory is cls:
-        return partial(cls)
-
-    def rebuild() -> Any:
-        return factory()
-
-    rebuild.__module__ = cls.__module__
-    rebuild.__name__ = cls.__name__
-    return partial(rebuild)
-
-
-def _own_settings(machine: Any, factory: object = None, given: settings | None = None) -> OwnSettings:
+def _own_settings(machine: Any, given: settings | None = None) -> OwnSettings:
     """Merge the settings that the user has chosen. `given` overrides those of the class."""
     attributes = {
         name: getattr(machine, attribute)
@@ -143,22 +114,16 @@ def _own_settings(machine: Any, factory: object = None, given: settings | None =
         if _is_set_by_user(machine, attribute)
     }
     search_overrides = {} if given is None else _explicit_settings(given, machine)
-
-    def decorator_value(attribute: str) -> Any:
-        """Return what a decorator such as `@seed` has stored on the factory, or else on the machine."""
-        return getattr(factory, attribute, getattr(machine, attribute, None))
-
     return OwnSettings(
         values={**machine._own_settings, **attributes, **search_overrides},  # noqa: SLF001  # see the module docstring
-        seed=decorator_value(SEED),
-        reproduce_failure=decorator_value(REPRODUCE_FAILURE),
+        seed=getattr(machine, SEED, None),
+        reproduce_failure=getattr(machine, REPRODUCE_FAILURE, None),
     )
 
 
 def _is_set_by_user(machine: Any, attribute: str) -> bool:
     # `SimulationMachine` defines each default, so a second definition must be the user's.
-    owners = dict.fromkeys((machine, *_class_of(machine).__mro__))
-    definition_count = sum(attribute in owner.__dict__ for owner in owners)
+    definition_count = sum(attribute in owner.__dict__ for owner in machine.__mro__)
     return definition_count > 1
 
 
@@ -193,12 +158,23 @@ class _TestCaseType(type):
 
 
 def test_case_of(machine: Any) -> type[TestCase]:
-    """Return the `TestCase` of a property."""
-    base = _hypothesis.plain_test_case(machine)
+    """Return the `TestCase` of a property.
+
+    It does not derive from Hypothesis' `TestCase`. Building that class would tie the default
+    settings of all state machines to the profile that is loaded now.
+    """
+
+    def runTest(self: Any) -> None:  # noqa: N802  # the name in `unittest`
+        __tracebackhide__ = True
+        _search_machine(machine, self.settings)
+
+    _hypothesis.mark_as_hypothesis_test(runTest)
+    _hypothesis.allow_settings(machine)
     members = {
         "machine": machine,
+        "runTest": runTest,
         "settings": None,  # only a subclass has settings that `machine` does not know
-        "__module__": base.__module__,
-        "__qualname__": base.__qualname__,
+        "__module__": machine.__module__,
+        "__qualname__": f"{machine.__qualname__}.TestCase",
     }
-    return _TestCaseType(base.__name__, (base,), members)  # type: ignore[return-value]  # a subclass of `base`
+    return _TestCaseType(f"{machine.__name__}.TestCase", (TestCase,), members)  # type: ignore[return-value]  # a `TestCase`

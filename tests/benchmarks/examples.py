@@ -1,7 +1,6 @@
 """What one example of a property of programs costs, in all processes together."""
 
 from hypothesis import seed
-from hypothesis.stateful import run_state_machine_as_test
 
 import simharness as sim
 from tests.benchmarks.measuring import Row, Scale, Spread, ratio
@@ -27,7 +26,7 @@ def program_examples(scale: Scale) -> list[Row]:
     searched, plain = [], []
     for _ in range(scale.of(3, 1)):
         start_s = processor_seconds()
-        run_state_machine_as_test(Echo)  # type: ignore[no-untyped-call]
+        Echo.TestCase().runTest()
         middle_s = processor_seconds()
         for _ in range(count):
             run(_ENTRY, peers=("a", "b"), seconds=_SECONDS)

@@ -7,8 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import settings
-from hypothesis.stateful import rule, run_state_machine_as_test
+from hypothesis.stateful import rule
 
 import simharness as sim
 from simharness.search import session_options
@@ -48,7 +47,7 @@ class _Asks(sim.SimulationMachine):
     scenarios = sim.meshes(KIND, peers=1)
     faults = sim.faults()
     assertions = (sim.check(checked),)
-    max_duration_ms, max_steps = 100, 3
+    max_duration_ms, max_steps, max_examples = 100, 3, 20
 
     @rule()
     def ask(self) -> None:
@@ -58,7 +57,7 @@ class _Asks(sim.SimulationMachine):
 
 def search(error: type[BaseException]) -> SearchResult:
     with session_options.using(Options(profile=FIX)) as session, pytest.raises(error):
-        run_state_machine_as_test(_Asks, settings=settings(max_examples=20))  # type: ignore[no-untyped-call]
+        _Asks.TestCase().runTest()
     return session.stats(_Asks.name)
 
 

@@ -5,7 +5,18 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 import pytest
-from hypothesis import HealthCheck, Phase, Verbosity, example, note, reproduce_failure, seed, settings, target
+from hypothesis import (
+    HealthCheck,
+    Phase,
+    Verbosity,
+    example,
+    is_hypothesis_test,
+    note,
+    reproduce_failure,
+    seed,
+    settings,
+    target,
+)
 from hypothesis import strategies as st
 from hypothesis.database import InMemoryExampleDatabase
 from hypothesis.errors import DidNotReproduce, FailedHealthCheck, InvalidArgument
@@ -16,7 +27,6 @@ import simharness as sim
 from simharness.search import loop as search
 from simharness.search import session_options
 from simharness.search.draws._hypothesis import loaded_profile
-from simharness.search.failures import PropertyFailedError
 from simharness.search.options import CI, Options, Profile
 from simharness.search.settings import OwnSettings, choose_settings
 from simharness.support.errors import InputError
@@ -93,12 +103,12 @@ def test_settings_may_be_assigned_to_the_test_case():
     "values", [{"deadline": 500}, {"database": InMemoryExampleDatabase()}, {"backend": "hypothesis-urandom"}]
 )
 def test_a_setting_that_cannot_work_is_refused(values):
-    """As a decorator and as an argument."""
+    """As a decorator and in a subclass of the `TestCase`."""
     message = f"takes no `{next(iter(values))}`: "
     with pytest.raises(InvalidArgument, match=message):
         settings(**values)(machine())
     with pytest.raises(InvalidArgument, match=message):
-        run_state_machine_as_test(machine(), settings=settings(**values))
+        type("Test", (machine().TestCase,), {"settings": settings(**values)})().runTest()
 
 
 @pytest.mark.parametrize(
@@ -226,34 +236,28 @@ def test_verbosity_shows_examples_and_steps(verbosity, shown):
 
 
 def test_each_way_to_run_a_machine_has_the_same_examples():
-    """A class, a class with settings, and a factory."""
-    expected, plain, given, built = drawn(machine(max_examples=3)), machine(max_examples=3), machine(), machine()
+    """Its `TestCase`, and a subclass of that with settings."""
+    expected, plain, given = drawn(machine(max_examples=3)), machine(max_examples=3), machine()
     with session_options.using(Options(seed=0)):
-        run_state_machine_as_test(plain)
-        run_state_machine_as_test(given, settings=settings(max_examples=3))
-        run_state_machine_as_test(lambda: built(), settings=settings(max_examples=3))  # noqa: PLW0108
-    assert plain._drawn == given._drawn == built._drawn == expected
+        plain.TestCase().runTest()
+        type("Test", (given.TestCase,), {"settings": settings(max_examples=3)})().runTest()
+    assert plain._drawn == given._drawn == expected
     assert given.max_examples == 100
 
 
-@pytest.mark.slow
-def test_the_factory_builds_the_machines_of_a_shrink():
-    """It may set more than the constructor does."""
-    pushes = machine(_limit=None)
+@pytest.mark.parametrize("given", [None, settings(max_examples=1, database=None)])
+@pytest.mark.parametrize("is_factory", [False, True])
+def test_run_state_machine_as_test_is_refused(is_factory, given):
+    """No code of the property runs, so `teardown` cannot replace the error."""
+    pushes = machine(teardown=lambda self: self.call("a", "push", argument=0) and None)
+    with pytest.raises(InvalidArgument, match=r"cannot judge a property.*`Pushes.TestCase\(\).runTest\(\)`"):
+        run_state_machine_as_test((lambda: pushes()) if is_factory else pushes, settings=given)  # noqa: PLW0108
+    assert pushes._drawn == []
 
-    class Limited(pushes):
-        @invariant()
-        def small(self):
-            assert all(item < self._limit for item in self.hosts["a"].items)
 
-    def build():
-        state = Limited()
-        state._limit = 70
-        return state
-
-    with session_options.using(Options(seed=0)), pytest.raises(PropertyFailedError) as caught:
-        run_state_machine_as_test(build)
-    assert [command.argument for command in commands(caught.value.failure.scenario)] == [70]
+def test_a_property_counts_as_a_test_of_hypothesis():
+    """Hypothesis' pytest plugin asks this."""
+    assert is_hypothesis_test(machine().TestCase().runTest)
 
 
 @pytest.mark.parametrize("is_factory", [False, True])

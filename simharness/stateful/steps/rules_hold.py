@@ -11,7 +11,6 @@ Inconclusive if the property has changed so that the steps no longer test the or
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -37,21 +36,19 @@ from simharness.support.safe_repr import describe_exception, responsible_frame, 
 _REWRITE: Final = "Run the property again, and let it write a new file"
 _INJECTED_LINE: Final = re.compile(r"(\d{1,20}): (\w+)")
 _LOCAL_FACTORIES: Final[dict[str, Callable[[], Any]]] = {}
-"""The factories of machines that cannot be imported, such as classes inside a test, by reference."""
+"""The machines that cannot be imported, such as classes inside a test, by reference."""
 
 
-def reference_to(factory: partial[Any]) -> str:
+def reference_to(machine: type[Any]) -> str:
     """Return the name by which a scenario file refers to a machine.
 
-    An importable class without constructor arguments is `module:Class`. Any other factory is
-    registered under a name that only works in this process.
+    An importable class is `module:Class`. Any other class is registered under a name that only
+    works in this process.
     """
-    cls: Any = factory.func
-    is_importable = getattr(sys.modules.get(cls.__module__), cls.__qualname__, None) is cls
-    if is_importable and not factory.args and not factory.keywords:
-        return reference_of(factory.func)
-    reference = f"{cls.__module__}:<local>.{cls.__name__}"
-    _LOCAL_FACTORIES[reference] = factory
+    if getattr(sys.modules.get(machine.__module__), machine.__qualname__, None) is machine:
+        return reference_of(machine)
+    reference = f"{machine.__module__}:<local>.{machine.__name__}"
+    _LOCAL_FACTORIES[reference] = machine
     return reference
 
 
@@ -73,7 +70,7 @@ def _replay_in(
 
 
 def with_rules_hold(
-    scenario: Scenario, factory: partial[Any], steps: Sequence[Step], injected: Sequence[Mutation], error: StepError
+    scenario: Scenario, factory: type[Any], steps: Sequence[Step], injected: Sequence[Mutation], error: StepError
 ) -> Scenario:
     """Return the scenario of an example whose step has failed in a search, with `RulesHold` as its only assertion."""
     # A search records only random choices. The file needs values, which takes a replay.
@@ -147,9 +144,7 @@ class RulesHold(ReplayingAssertion, frozen=True, kw_only=True, tag="rules_hold")
         if reference in _LOCAL_FACTORIES:
             return _LOCAL_FACTORIES[reference]
         if "<" in reference:
-            rule = (
-                "only its own test can build this property. Define it at the top level of a module, without arguments"
-            )
+            rule = "only its own test can build this property. Define it at the top level of a module"
             raise InputError(file=reference, field="machine", rule=rule)
         machine = load_reference(reference, field="machine")
         # A file from an unknown source must not call other code.

@@ -8,7 +8,7 @@ import uuid
 import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
-from hypothesis.stateful import initialize, run_state_machine_as_test
+from hypothesis.stateful import initialize
 
 import simharness as sim
 
@@ -51,11 +51,11 @@ TestCaseFails = type("CaseFails", (_Passes,), {"_wanted": 2}).TestCase
 
 
 def test_function_passes():
-    run_state_machine_as_test(type("FunctionPasses", (_Passes,), {}))
+    type("FunctionPasses", (_Passes,), {}).TestCase().runTest()
 
 
 def test_function_fails():
-    run_state_machine_as_test(type("FunctionFails", (_Passes,), {"_wanted": 2}))
+    type("FunctionFails", (_Passes,), {"_wanted": 2}).TestCase().runTest()
 
 
 @pytest.mark.parametrize("peers", [1, 2], ids=["passes", "fails"])
