@@ -20,10 +20,10 @@ from hypothesis.stateful import (
     INITIALIZE_RULE_MARKER,
     INVARIANT_MARKER,
     RULE_MARKER,
-    MultipleResults,
     RuleBasedStateMachine,
     VarReference,
     get_state_machine_test,
+    multiple,
 )
 from hypothesis.vendor.pretty import RepresentationPrinter
 
@@ -84,7 +84,7 @@ def resolve_reference(machine: RuleBasedStateMachine, drawn: object) -> tuple[st
 
 def multiple_values(result: object) -> Sequence[Any] | None:
     """Return the values of `multiple(...)`; None for any other result of a rule."""
-    return list(result) if isinstance(result, MultipleResults) else None
+    return list(result) if isinstance(result, type(multiple())) else None
 
 
 def add_to_bundle(machine: RuleBasedStateMachine, bundle: str, name: str, value: object) -> None:
