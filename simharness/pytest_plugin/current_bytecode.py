@@ -11,8 +11,10 @@ from simharness.support.stale_bytecode import ignore_stale_bytecode, is_stale
 
 
 def install(config: pytest.Config) -> None:
-    """Check each `.pyc` file before its use. Older versions of pytest validate their own as loosely as Python does."""
+    """Check each `.pyc` file before its use."""
     ignore_stale_bytecode()
+    if pytest.version_tuple >= (9, 2):  # it validates its own files by a hash of the source
+        return
     read_pyc = rewrite._read_pyc  # noqa: SLF001  # pytest has no hook for its cache
 
     def read_current_pyc(source: Path, cache: Path, *arguments: Any) -> CodeType | None:
