@@ -137,7 +137,7 @@ def drawn_source(value: object) -> str:
 def allow_settings(machine: type[RuleBasedStateMachine]) -> None:
     """Let a property have `@settings` although its base has them. Before 6.179, Hypothesis refuses that."""
     for base in machine.__mro__[1:]:
-        if hasattr(base, "_is_property") and _SETTINGS_APPLIED in vars(base):
+        if hasattr(base, "_is_property") and _SETTINGS_APPLIED in base.__dict__:
             delattr(base, _SETTINGS_APPLIED)
 
 
