@@ -13,12 +13,12 @@ import pytest
 
 from simharness.pytest_plugin import session_state
 from simharness.pytest_plugin.inner_options import inner_arguments
-from simharness.search.cluster import Cluster
 from simharness.search.options import PROFILES, ROOT, Options
 from simharness.search.session_options import Session
 from simharness.search.workers import available_cores
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.support.child_process import WATCH_VARIABLE
+from simharness.support.dask_cluster import Cluster
 from simharness.support.errors import OperationalError, RefusedError
 from simharness.support.run_context.process_snapshots import are_snapshots_disabled
 
@@ -100,7 +100,7 @@ def connect_cluster(config: pytest.Config, session: Session) -> Cluster | None:
     if not address:
         raise pytest.UsageError("--sim-dask: is empty; give the address of a scheduler, such as tcp://scheduler:8786")
     try:
-        cluster = Cluster(address, Path(session.root), session.observer.announce)
+        cluster = Cluster("--sim-dask", address, Path(session.root))
     except RefusedError as error:
         raise pytest.UsageError("; ".join(f"{field}: {rule}" for _, field, rule in error.problems)) from None
     except OperationalError as error:

@@ -1,7 +1,7 @@
-"""A worker pool that speculatively runs upcoming jobs on other cores, or on a cluster.
+"""Speculatively runs upcoming jobs in the worker pool, on other cores or on a cluster.
 
 Service tests and the shrinker are sequential: they ask for one result at a time, and each result
-may change what they try next. They tell the pool which jobs will probably follow, and the pool
+may change what they try next. They tell `Workers` which jobs will probably follow, and it
 runs those early. Results of wrong guesses are discarded.
 
 A job is a pure function, so timing affects only where it runs and never its result. If a
@@ -12,35 +12,31 @@ keeps *process snapshots* of programs that have finished starting, which make it
 """
 
 import os
-import pickle
 import signal
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache
 from itertools import chain, islice
-from multiprocessing.connection import wait
 from pathlib import Path
 from typing import Any, Final, Generic, NamedTuple, NoReturn, Protocol, TypeVar
 
-from simharness.search.cluster import Cluster, RemoteWorker
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.registry import KINDS, Kinds
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.child_process import real_seconds
-from simharness.support.process_state import signals_blocked
+from simharness.support.dask_cluster import Cluster, RemoteWorker
 from simharness.support.run_context import measured_coverage
 from simharness.support.run_context.coverage_arc import Arc
 from simharness.support.run_context.debugging import Debugging, current_debugging, debugging
-from simharness.support.run_context.machine_inputs import MachineInput, collecting_inputs
 from simharness.support.run_context.process_snapshots import current_use, drop_snapshots, using_snapshots
 from simharness.support.run_context.progress import also_at_checkpoints, on_failure
-from simharness.support.worker_process import NOTICE, WorkerEndedError, WorkerProcess, WorkerSetup, send_notice
+from simharness.support.worker_pool import Call, Worker, WorkerPool
+from simharness.support.worker_process import WorkerSetup, send_notice
 
 _Result_co = TypeVar("_Result_co", covariant=True)
 _Result = TypeVar("_Result")
-_Worker = WorkerProcess | RemoteWorker
 
 _WORK_PER_WORKER_S: Final = 4.0
 """Start one worker per this many seconds of remaining work. Starting takes about half as long."""
@@ -108,8 +104,6 @@ class _Answer(NamedTuple):
     value: Any
     arcs: list[Arc]
     """The code coverage of the job's peers. It counts only if the result is used."""
-    input_digests: dict[MachineInput, str]
-    """The files and programs that the job has used. It is empty unless the job ran on the cluster."""
 
 
 class _Abandoned(KeyboardInterrupt):
@@ -128,7 +122,6 @@ class _SpeculativeJob(NamedTuple):
     measured_packages: tuple[str, ...] | None
     uses_snapshots: bool
     series: int
-    is_remote: bool = False
 
     def answer(self) -> _Answer | None:
         """Run the job. Return None on an error or a breakpoint, which the user will see in the rerun."""
@@ -138,10 +131,9 @@ class _SpeculativeJob(NamedTuple):
             debugging(setting),
             using_snapshots(is_on=self.uses_snapshots),
             measured_coverage.collected(self.measured_packages) as arcs,
-            collecting_inputs() if self.is_remote else nullcontext(()) as inputs,
         ):
             value = self.job(KINDS)
-            return _Answer(value, arcs, {used: used.digest() for used in dict.fromkeys(inputs)})
+            return _Answer(value, arcs)
         return None
 
 
@@ -151,6 +143,8 @@ class _WorkerMain:
     _series = 0
 
     def __call__(self, speculative: _SpeculativeJob) -> _Answer | None:
+        # Turn SIGTERM into an exception, so that the worker removes its tracer's files before exiting.
+        signal.signal(signal.SIGTERM, signal.default_int_handler)
         if speculative.series != self._series:  # the snapshots of an earlier test would only take memory
             self._series = speculative.series
             drop_snapshots()
@@ -162,17 +156,16 @@ class _WorkerMain:
 
 
 @dataclass(eq=False)
-class _StartedJob:
-    """A job that a process has claimed. If it is done but has no answer, `result` must run it locally."""
+class _StartedJob(Call[_Answer]):
+    """A job that a process has claimed. If it is done but has no answer, `result` must run it locally.
+
+    `has_notice` means that a run of the job has called `notify_failure`.
+    """
 
     job: Job[Any]
-    is_done: bool = False
-    answer: _Answer | None = None
-    is_failing: bool = False
-    """Whether a run of the job has called `notify_failure`."""
 
     def mark_failing(self) -> None:
-        self.is_failing = True
+        self.has_notice = True
 
 
 class Workers:
@@ -182,7 +175,7 @@ class Workers:
     `expect` and `result`. Workers start only once the remaining work justifies their start-up
     cost, and stay alive across series until `close`.
 
-    The pool has no background thread. While the main process runs a job itself, it calls `serve` at
+    This class has no background thread. While the main process runs a job itself, it calls `serve` at
     checkpoints, which lie between the turns of the simulated peers.
 
     A speculative job goes through three stages:
@@ -192,21 +185,21 @@ class Workers:
     3. Done: it stays in `_started` until `result` collects it, or until it is dropped.
 
     Dropping a job at any stage is safe, because `result` runs whatever it has no answer for.
-    `_processes` shares its `_StartedJob` objects with `_started`, so a late answer to a dropped
-    job can never be mistaken for the answer to another job.
+    The pool's calls are the `_StartedJob` objects of `_started`, so a late answer to a dropped
+    job can never be mistaken for the answer to another job. A dropped job is not cancelled, or a
+    worker might never get through a slow start-up.
+
+    `warn` tells the user that the cluster has fewer workers than expected.
     """
 
-    def __init__(self, count: int = 1, cluster: Cluster | None = None) -> None:
+    def __init__(
+        self, count: int = 1, cluster: Cluster | None = None, warn: Callable[[str], None] = lambda _: None
+    ) -> None:
         self._cluster = cluster
-        self._max_processes = count
-        """Includes the main process. It grows as threads join the cluster, and shrinks as workers are lost."""
-        self._processes: dict[_Worker, _StartedJob | None] = {}
-        """Each worker's current job, or None if it is idle. The latest to answer comes first.
-
-        A worker's job is not cancelled, or a worker might never get through a slow start-up.
-        """
-        self._worker_setup: tuple[WorkerSetup, dict[str, str]] | None = None
-        """The set-up and environment variables that all live workers were started with."""
+        self._has_workers = count > 1 or cluster is not None
+        # A lost worker may have been killed for lack of memory, so it is not replaced.
+        self._pool = WorkerPool[_StartedJob](count - 1, cluster, replaces_lost_workers=False)
+        self._warn_once = cache(warn)
         self._series = 0
         """Incremented to make the workers drop their process snapshots."""
 
@@ -223,7 +216,7 @@ class Workers:
         """The running and finished jobs whose results have not been returned, without duplicates."""
         self._job_seconds: list[float] = []
         """The wall time of each job that ran in the main process."""
-        self._used_workers: set[_Worker] = set()
+        self._used_workers: set[Worker] = set()
 
     @property
     def processes_used(self) -> int:
@@ -233,7 +226,7 @@ class Workers:
     @property
     def has_failing_job(self) -> bool:
         """Whether a job has begun to fail, in any process, and its result has not been returned yet."""
-        return any(started.is_failing for started in self._started)
+        return any(started.has_notice for started in self._started)
 
     def begin(
         self,
@@ -261,7 +254,7 @@ class Workers:
         self._target_workers = 0
         self._job_seconds = []
         self._may_use_workers = (
-            (self._max_processes > 1 or self._cluster is not None)
+            self._has_workers
             # A kind that a test has registered exists only in this process.
             and isinstance(kinds, Kinds)
             and all(map(kinds.is_built_in, names))
@@ -270,10 +263,8 @@ class Workers:
         )
         if self._may_use_workers:
             environment = {name: value for name, value in os.environ.items() if not name.startswith(_NOT_INHERITED)}
-            inherited = WorkerSetup.of(_WorkerMain(), _end_cleanly), environment
-            if inherited != self._worker_setup:  # a fixture may change the directory, the search path or a variable
-                self.close()
-                self._worker_setup = inherited
+            # A fixture may have changed the directory, the search path or a variable.
+            self._pool.configure(WorkerSetup.of(_WorkerMain()), environment)
 
     def begin_with(self, scenario: Scenario, kinds: KindRegistry) -> None:
         """Begin a series of jobs that run variants of a scenario."""
@@ -305,11 +296,14 @@ class Workers:
     def expect(self, jobs: Iterable[Job[Any]], left: int) -> None:
         """Announce the likely next jobs, in order. `left` estimates the total. `jobs` is consumed lazily."""
         if self._may_use_workers:
-            if self._cluster is not None:
-                self._max_processes += self._cluster.count_new_threads()
+            capacity = self._pool.capacity()
+            if self._cluster is not None and not self._cluster.thread_counts:
+                self._warn_once(
+                    "--sim-dask: the cluster has no workers. The search runs on this machine until some join"
+                )
             # Never lower the target: a running worker has already paid its start-up cost.
             worthwhile_workers = int(left * self._usual_seconds() / _WORK_PER_WORKER_S)
-            self._target_workers = max(self._target_workers, min(self._max_processes - 1, left - 1, worthwhile_workers))
+            self._target_workers = max(self._target_workers, min(capacity, left - 1, worthwhile_workers))
         if self._target_workers:
             at_breakpoints = current_debugging().at_breakpoints
             packages = measured_coverage.measured_packages()
@@ -349,23 +343,19 @@ class Workers:
         """Collect answers and hand out jobs, without waiting. Checkpoints pass the unused peer id."""
         if not self._target_workers:
             return
-        for process in self._workers_with_answer(timeout_s=0):
-            self._receive(process)
-        while sum(started is not None for started in self._processes.values()) < self._target_workers:
+        for started in self._pool.receive():
+            self._note_worker(started)
+        while self._pool.busy_count < self._target_workers and self._pool.busy_count < self._pool.capacity():
             claimed = self._claim_next_job()
             if claimed is None:
                 return
-            self._send_to_worker(*claimed)
+            speculative, started = claimed
+            self._pool.submit(started, speculative)
 
     def close(self) -> None:
         """End the workers, and wait until their processes and files are gone."""
-        processes = self._processes
-        self._processes = {}
         self.forget()
-        for process in processes:
-            process.ask_to_end()
-        for process in processes:
-            process.await_end()
+        self._pool.close()
 
     def _result_with_lookahead(self, job: Job[_Result], count: int) -> _Result:
         """Return the result of the first of `count` jobs of a map, while workers run the others."""
@@ -413,21 +403,6 @@ class Workers:
                 return
             self.serve()
 
-    def _send_to_worker(self, speculative: _SpeculativeJob, started: _StartedJob) -> None:
-        # The first idle worker ran most recently, so it most likely has the right snapshots.
-        idle = [process for process, current_job in self._processes.items() if current_job is None]
-        with signals_blocked():  # Ctrl-C must not leave a worker that `close` does not know
-            process = idle[0] if idle else self._start_worker()
-            self._processes[process] = started
-            is_remote = isinstance(process, RemoteWorker)
-            process.send(pickle.dumps(speculative._replace(is_remote=is_remote)))
-
-    def _start_worker(self) -> _Worker:
-        assert self._worker_setup is not None
-        if self._cluster is not None and self._cluster.has_free_thread:
-            return self._cluster.start_worker(*self._worker_setup)
-        return WorkerProcess(*self._worker_setup)
-
     def _claim_next_job(self) -> tuple[_SpeculativeJob, _StartedJob] | None:
         """Return the next expected job that has not started, with its new entry in `_started`."""
         for speculative in self._expected:
@@ -456,40 +431,16 @@ class Workers:
 
     def _wait_for_answer(self) -> bool:
         """Wait up to twice the usual duration of a job, and return whether a worker has answered."""
-        return bool(self._workers_with_answer(2 * self._usual_seconds()))
+        return self._pool.busy_count > 0 and self._pool.wait(2 * self._usual_seconds())
 
-    def _workers_with_answer(self, timeout_s: float) -> list[_Worker]:
-        busy = {process.pipe: process for process, started in self._processes.items() if started is not None}
-        ready = wait([*busy], timeout_s) if busy else []
-        return [process for pipe, process in busy.items() if pipe in ready]
-
-    def _receive(self, process: _Worker) -> None:
-        # Remove the worker while reading, so that it is not reused after Ctrl-C in mid-answer.
-        started = self._processes.pop(process)
-        assert started is not None
-        try:
-            message = process.answer()
-        except WorkerEndedError as ended:
-            message = pickle.dumps(ended)
-        if message == NOTICE:
-            started.mark_failing()
-            self._processes[process] = started
-            return
-        answer = pickle.loads(message)  # noqa: S301  # our worker wrote it
-        started.is_done = True
-        has_failed = isinstance(answer, BaseException)
-        if isinstance(process, RemoteWorker) and isinstance(answer, _Answer):
-            has_failed = not process.check_inputs(answer.input_digests)
-        if has_failed:
-            # The job runs here instead. The worker may have been killed for lack of memory, so do not replace it.
-            process.end()
-            self._max_processes -= 1
-            self._target_workers -= 1
-        else:
-            started.answer = answer
-            self._processes = {process: None, **self._processes}
-            if answer is not None and started in self._started:  # otherwise its result is of no use
-                self._used_workers.add(process)
+    def _note_worker(self, done: _StartedJob) -> None:
+        """Count the worker of a useful result, or warn that a worker of the cluster is lost."""
+        assert done.worker is not None
+        if done.answer is not None and done in self._started:
+            self._used_workers.add(done.worker)
+        if done.error is not None and isinstance(done.worker, RemoteWorker):
+            reason = str(done.error) or "its process has failed"
+            self._warn_once(f"--sim-dask: {done.worker.address}: {reason}. Its examples run elsewhere")
 
     def _run_timed(self, run: Callable[[], _Result]) -> _Result:
         began = real_seconds()
@@ -505,11 +456,6 @@ class Workers:
         if others:
             return sum(others) / len(others)
         return max(0.0, first - _WARM_UP_S)
-
-
-def _end_cleanly() -> None:
-    """Turn SIGTERM into an exception in a worker, so that it removes its tracer's files before exiting."""
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
 def available_cores(cgroups: Path = Path("/sys/fs/cgroup"), membership: Path = Path("/proc/self/cgroup")) -> int:

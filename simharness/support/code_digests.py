@@ -60,7 +60,7 @@ class InstalledCode(NamedTuple):
 
     roots: tuple[Path, ...]
     outputs: Path
-    """A directory that is left out."""
+    """A file or directory that is left out."""
     versions: dict[str, object]
     """What identifies the version of Python, of each package and of each file, by name or path."""
 

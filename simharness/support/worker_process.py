@@ -1,7 +1,7 @@
 """A worker process that applies one function to each item that it receives.
 
 The parent holds a `WorkerProcess`, and the child runs `serve`. They exchange pickles over a socket:
-first the function, and then one result or exception for each item. The function may call `send_notice`
+first the `WorkerSetup`, and then one `Reply` for each item. The function may call `send_notice`
 before it returns. The worker is a fresh interpreter, and never outlives its parent, even if the parent
 is killed with SIGKILL.
 """
@@ -13,7 +13,7 @@ import subprocess
 import sys
 import weakref
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from functools import cache
 from multiprocessing.connection import Connection
@@ -21,8 +21,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, Self
 
 from simharness.support.child_process import ChildProcess, socket_pair
-from simharness.support.errors import OutsideError
 from simharness.support.process_state import collect_rarely
+from simharness.support.run_context.machine_inputs import MachineInput, collecting_inputs
 from simharness.support.stale_bytecode import ignore_stale_bytecode
 
 ENDS_A_WORKER: Final = (signal.SIGTERM, signal.SIGHUP)
@@ -38,36 +38,50 @@ _INITIAL_SYS_PATH: Final = tuple(sys.path)
 _PIPE_TO_PARENT: Final[ContextVar[Connection]] = ContextVar("simharness_pipe_to_parent")
 
 
-def _do_nothing() -> None:
-    pass
-
-
 class WorkerSetup(NamedTuple):
     """Everything that is needed to start a worker."""
 
-    functions: bytes
-    """The pickled `(function, start, sys.argv)`. Only the worker unpickles it and imports the modules involved."""
+    function: bytes
+    """The pickled function. Only the worker unpickles it and imports the modules involved."""
+    argv: Sequence[str]
+    """The value of `sys.argv`."""
     folder: str
     """The working directory."""
     arguments: Sequence[str]
     """The interpreter's command line: its options, the code to run, and the module search path."""
     hash_seed: str
     """The value of `PYTHONHASHSEED`. The workers of a cluster do not inherit the environment of the command."""
+    is_remote: bool = False
+    """Whether the worker runs on another machine, and must report `Reply.input_digests`."""
 
     @classmethod
-    def of(cls, function: Callable[[Any], object], start: Callable[[], object] = _do_nothing) -> Self:
-        """Describe a worker that mirrors this process, calls `start` once, and then `function` for each item."""
+    def of(cls, function: Callable[[Any], object]) -> Self:
+        """Describe a worker that mirrors this process, and calls `function` for each item."""
         folder = str(Path.cwd())
         # Leave out the working directory if loading a user's module has added it. While the worker
         # starts up, a file there such as random.py would shadow the standard module.
         path = [entry for entry in sys.path if entry != folder or entry in _INITIAL_SYS_PATH]
         options = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]  # noqa: SLF001  # as multiprocessing does
-        functions = pickle.dumps((function, start, sys.argv))
-        return cls(functions, folder, (*options, "-c", _WORKER_CODE, *path), os.environ.get(HASH_SEED, ""))
+        arguments = (*options, "-c", _WORKER_CODE, *path)
+        return cls(pickle.dumps(function), tuple(sys.argv), folder, arguments, os.environ.get(HASH_SEED, ""))
+
+
+class Reply(NamedTuple):
+    """A worker's last message about an item."""
+
+    value: Any = None
+    error: BaseException | None = None
+    """If this is set, there is no value."""
+    input_digests: Mapping[MachineInput, str] = {}
+    """The files and programs that the function has used. It is empty unless the worker is remote."""
 
 
 class WorkerEndedError(Exception):
-    """A worker died unexpectedly. The first argument is its exit code, or the negated signal number."""
+    """A worker died unexpectedly. `exit_code` is negative for a signal, and None if it is not known."""
+
+    def __init__(self, reason: str, exit_code: int | None = None) -> None:
+        super().__init__(reason)
+        self.exit_code = exit_code
 
 
 class WorkerProcess:
@@ -78,6 +92,8 @@ class WorkerProcess:
     or dropping this object kills the worker immediately.
     """
 
+    address: Final = "this machine"
+
     def __init__(self, setup: WorkerSetup, environment: Mapping[str, str] | None = None) -> None:
         # The worker prints to our standard error, because standard output is for the command's results.
         output = subprocess.DEVNULL if sys.__stderr__ is None else 2
@@ -86,14 +102,14 @@ class WorkerProcess:
             self._process = ChildProcess(
                 [sys.executable, *setup.arguments],
                 cwd=setup.folder,
-                env={**(environment or os.environ), HASH_SEED: setup.hash_seed},
+                env={**(os.environ if environment is None else environment), HASH_SEED: setup.hash_seed},
                 stdin=worker_end.fileno(),
                 stdout=output,
                 stderr=output,
             )
         self.end = weakref.finalize(self, _kill_worker, self._process, self.pipe)
         """Kills the process at once, and those that it has started."""
-        self.send(setup.functions)
+        self.send(pickle.dumps(setup))
 
     @property
     def is_alive(self) -> bool:
@@ -117,7 +133,7 @@ class WorkerProcess:
             self.pipe.send_bytes(pickled)
 
     def answer(self) -> bytes:
-        """Wait for the pickled result of the item, or the exception that it has raised.
+        """Wait for the next message: `NOTICE`, or the pickled `Reply`.
 
         Raises:
             WorkerEndedError: If the process has ended.
@@ -125,20 +141,16 @@ class WorkerProcess:
         try:
             return self.pipe.recv_bytes()
         except (EOFError, ConnectionError):
-            raise WorkerEndedError(self._process.wait()) from None
+            exit_code = self._process.wait()
+            raise WorkerEndedError(f"its process has ended with exit code {exit_code}", exit_code) from None
 
 
-def result_of(answer: bytes) -> Any:
-    """Return the result in an answer, or raise its exception."""
-    result = pickle.loads(answer)  # noqa: S301  # a worker of this command wrote it
-    if isinstance(result, BaseException):
-        raise result
-    return result
-
-
-def lost_worker_error(item: object, how: str) -> OutsideError:
-    """Return the error for an item whose process has ended. It names the item by its `str`, such as `seed 9`."""
-    return OutsideError(f"a worker process ended by itself, {how}, in the run of {item}")
+def result_of(message: bytes) -> Any:
+    """Return the value in a pickled `Reply`, or raise its error."""
+    reply: Reply = pickle.loads(message)  # noqa: S301  # a worker of this command wrote it
+    if reply.error is not None:
+        raise reply.error
+    return reply.value
 
 
 def _kill_worker(process: ChildProcess, pipe: Connection) -> None:
@@ -162,18 +174,16 @@ def serve() -> None:
     collect_rarely()
     ignore_stale_bytecode()
 
-    # Start lazily, so that an error becomes the answer to an item. The next item then tries again.
-    @cache
-    def started(functions: bytes) -> Any:
-        function, start, sys.argv = pickle.loads(functions)  # noqa: S301  # the parent wrote it
-        start()
-        return function
-
+    # Load lazily, so that an error becomes the reply to an item.
+    load_function = cache(pickle.loads)  # the parent wrote it
     with suppress(EOFError, ConnectionError, KeyboardInterrupt):
-        functions = pipe.recv_bytes()
+        setup: WorkerSetup = pipe.recv()
+        sys.argv = list(setup.argv)
         while item := pipe.recv_bytes():
             try:
-                function = started(functions)
-                pipe.send(function(pickle.loads(item)))  # noqa: S301  # the parent wrote it
-            except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001  # the parent raises it
-                pipe.send(error)
+                function = load_function(setup.function)
+                with collecting_inputs() if setup.is_remote else nullcontext(()) as inputs:
+                    value = function(pickle.loads(item))  # noqa: S301  # the parent wrote it
+                pipe.send(Reply(value, input_digests={used: used.digest() for used in dict.fromkeys(inputs)}))
+            except (Exception, KeyboardInterrupt) as error:  # noqa: BLE001  # the parent handles it
+                pipe.send(Reply(error=error))

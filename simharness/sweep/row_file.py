@@ -61,7 +61,7 @@ class RowFile:
     """
 
     def __init__(self, path: Path, header: RowFileHeader) -> None:
-        self._path = path
+        self.path = path
         self._size = 0
         """The length in bytes of the complete lines, and so the offset of the next row."""
         self.rows_read = 0
@@ -92,7 +92,7 @@ class RowFile:
     def close(self) -> None:
         """Release the lock on the file. Remove the file if it is new and empty."""
         if self._is_new and os.fstat(self._file.fileno()).st_size == 0:
-            self._path.unlink(missing_ok=True)
+            self.path.unlink(missing_ok=True)
         self._file.close()
 
     def read(self) -> Iterator[tuple[int, SweepRow]]:
@@ -101,7 +101,7 @@ class RowFile:
         Raises:
             InputError: If the file cannot be read, belongs to another sweep, or other code wrote it.
         """
-        with structured_io(self._path):
+        with structured_io(self.path):
             self._file.seek(0)
             data = self._file.read()
         *lines, partial_line = data.split(b"\n")
@@ -128,7 +128,7 @@ class RowFile:
                 "its rows come from different code: a source file, settings file or installed package changed. "
                 "Name another file, or remove this one"
             )
-            raise InputError(file=str(self._path), field="--out", rule=rule)
+            raise InputError(file=str(self.path), field="--out", rule=rule)
 
     def append(self, row: SweepRow) -> None:
         """Add one row; a reader of the file sees it at once.
@@ -139,7 +139,7 @@ class RowFile:
         data = canonical_json.compact(row) + b"\n"
         if self._size == 0:
             data = _encode_header(self._header) + data
-        with structured_io(self._path):
+        with structured_io(self.path):
             self._file.truncate(self._size)
             unwritten = data
             try:
@@ -154,7 +154,7 @@ class RowFile:
     def mismatch_error(self, line: int, reason: str) -> InputError:
         """Return the error for a line that this sweep did not write."""
         rule = f"line {line} does not belong to this sweep: {reason}; name another file, or remove this one"
-        return InputError(file=str(self._path), field="--out", rule=rule)
+        return InputError(file=str(self.path), field="--out", rule=rule)
 
 
 def read_rows(path: Path) -> tuple[RowFileHeader, Iterator[tuple[int, SweepRow]]]:

@@ -10,13 +10,15 @@ earlier sweep has saved, and `_compute_rows` executes the rest. For example, if 
 """
 
 from collections.abc import Callable, Generator, Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from itertools import chain
+from pathlib import Path
 from typing import Final, NamedTuple
 
+from simharness.search.options import ROOT
+from simharness.support.dask_cluster import Cluster
 from simharness.support.errors import OperationalError
-from simharness.sweep import dask_cluster
-from simharness.sweep.process_pool import parallel_map
+from simharness.sweep.ordered_map import ordered_map
 from simharness.sweep.row_file import RowFile
 from simharness.sweep.target import SweepRow
 from simharness.sweep.task import RunId, Task
@@ -60,19 +62,23 @@ def _is_small(task: Task, seeds: range) -> bool:
 def _compute_rows(
     task: Task, runs: Iterator[RunId], *, seeds: range, jobs: int, file: RowFile | None, dask: str | None
 ) -> Generator[SweepRow]:
-    """Execute the remaining runs, and save each row before yielding it. All three maps keep the order."""
-    if dask is not None:
-        new_rows = dask_cluster.parallel_map(task.row, runs, dask, jobs)
-        if dask:
-            new_rows = _compared_with_this_machine(new_rows, task.row)
-    elif jobs == 1 or _is_small(task, seeds):
-        new_rows = map(task.row, runs)
-    else:
-        new_rows = parallel_map(task.row, runs, jobs, start=task.target)
-    for row in new_rows:
-        if file is not None:
-            file.append(row)
-        yield row
+    """Execute the remaining runs in order, and save each row before yielding it."""
+    with ExitStack() as stack:
+        new_rows: Iterator[SweepRow]
+        if dask is not None:
+            outputs = Path(ROOT) if file is None else file.path
+            cluster = stack.enter_context(closing(Cluster("--dask", dask, outputs, local_threads=jobs)))
+            new_rows = stack.enter_context(closing(ordered_map(task.row, runs, cluster)))
+            if dask:
+                new_rows = _compared_with_this_machine(new_rows, task.row)
+        elif jobs == 1 or _is_small(task, seeds):
+            new_rows = map(task.row, runs)
+        else:
+            new_rows = stack.enter_context(closing(ordered_map(task.row, runs, jobs)))
+        for row in new_rows:
+            if file is not None:
+                file.append(row)
+            yield row
 
 
 def _compared_with_this_machine(

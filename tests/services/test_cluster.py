@@ -15,14 +15,16 @@ import pytest
 
 from simharness.processes.executable.command import find_program
 from simharness.search import session_options
-from simharness.search.cluster import Cluster
 from simharness.search.failures import PropertyFailedError
 from simharness.search.options import Options
 from simharness.search.workers import Workers
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario_files.emit import emit
 from simharness.support.code_digests import InstalledCode
+from simharness.support.dask_cluster import Cluster
+from simharness.support.run_context.process_snapshots import NO_SNAPSHOTS
 from simharness.support.run_context.source_watch import note_sources
+from simharness.support.worker_pool import WorkerPool
 from tests.services.apps import planned
 from tests.services.test_cores import Failing, from_workers  # noqa: F401  # a fixture
 from tests.services.test_runtime import checked_project, searches_in  # noqa: F401  # a fixture
@@ -46,10 +48,11 @@ def local_cluster(workers: int, *, processes: bool = False):
 @contextmanager
 def session_on(dask_cluster, warnings: list[str], **options) -> Iterator[session_options.Session]:
     with (
-        closing(Cluster(dask_cluster.scheduler_address, Path(".simharness"), warnings.append)) as cluster,
+        closing(Cluster("--sim-dask", dask_cluster.scheduler_address, Path(".simharness"))) as cluster,
         session_options.using(Options(**options)) as session,
     ):
         session.cluster = cluster
+        session.observer.announce = warnings.append
         yield session
 
 
@@ -99,14 +102,14 @@ def test_a_worker_that_is_killed_in_mid_search_changes_no_result(
     warnings: list[str] = []
     with local_cluster(2, processes=True) as dask_cluster, session_on(dask_cluster, warnings, seed=0) as session:
         victims = [dask_cluster.workers[0].pid]
-        send = Workers._send_to_worker
+        send = WorkerPool.submit
 
         def send_and_kill(*arguments) -> None:
             send(*arguments)
             if from_workers and victims:
                 os.kill(victims.pop(), signal.SIGKILL)
 
-        monkeypatch.setattr(Workers, "_send_to_worker", send_and_kill)
+        monkeypatch.setattr(WorkerPool, "submit", send_and_kill)
         assert search_for_the_bug(session) == on_one_core
     assert set(from_workers) == {"ExampleJob", "_CandidateJob"}
     assert ["Its examples run elsewhere" in warning for warning in warnings] == [True]
@@ -180,14 +183,15 @@ class ReadsVariables(NamedTuple):
 @pytest.mark.slow
 def test_a_worker_gets_the_search_path_but_no_secret(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DEPLOY_TOKEN", "secret")
-    job = ReadsVariables(("PATH", "DEPLOY_TOKEN"))
+    monkeypatch.setenv(NO_SNAPSHOTS, "1")
+    job = ReadsVariables(("PATH", NO_SNAPSHOTS, "DEPLOY_TOKEN"))
     with local_cluster(1) as dask_cluster, session_on(dask_cluster, []) as session:
         workers = session.workers
         workers.begin(KINDS, [])
         wait_until(lambda: process_of_a_job(workers) != os.getpid())
         workers.expect([job], left=10)
         workers.serve()
-        assert workers.result(job) == {"PATH": os.environ["PATH"]}
+        assert workers.result(job) == {"PATH": os.environ["PATH"], NO_SNAPSHOTS: "1"}
 
 
 class UsesInputs(NamedTuple):

@@ -28,15 +28,14 @@ from tests.stateful.running import explore
 @pytest.fixture
 def from_workers(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Let each job seem slow, so that workers start and this process waits for them. Return the types of their results."""
-    names, receive = [], Workers._receive
+    names, note_worker = [], Workers._note_worker
 
-    def noting(workers: Workers, process) -> None:
-        begun = workers._processes[process]
-        receive(workers, process)
-        names.extend([type(begun.job).__name__] if begun.answer else [])
+    def noting(workers: Workers, done) -> None:
+        note_worker(workers, done)
+        names.extend([type(done.job).__name__] if done.answer else [])
 
     monkeypatch.setattr(Workers, "_usual_seconds", lambda _: 600)
-    monkeypatch.setattr(Workers, "_receive", noting)
+    monkeypatch.setattr(Workers, "_note_worker", noting)
     return names
 
 
@@ -102,7 +101,7 @@ def test_a_list_that_is_done_ends_no_search_early_and_no_time_means_no_shrink(mo
 def test_examples_that_share_real_files_get_no_worker() -> None:
     with session_options.using(Options(seed=0, jobs=2, examples=3)) as session:
         prepared.with_real_files()
-        assert not session.workers._processes
+        assert not session.workers._pool._taken_slots
 
 
 def test_a_system_may_give_each_example_its_own_start() -> None:
@@ -177,7 +176,7 @@ def test_wrong_guesses_do_not_evict_a_failing_job(monkeypatch: pytest.MonkeyPatc
     workers = Workers(2)
     workers.begin(KINDS, [])
     workers._target_workers = 1
-    monkeypatch.setattr(workers, "_send_to_worker", lambda _, started: started.mark_failing())
+    monkeypatch.setattr(workers._pool, "submit", lambda started, _: started.mark_failing())
     monkeypatch.setattr("simharness.search.workers._MAX_STARTED_JOBS", 4)
     jobs = [Where(number, os.getpid()) for number in range(10)]
     results = workers.map(iter(jobs[:2]), lambda: 10, is_time_up=lambda: True)

@@ -1,27 +1,29 @@
 """`simharness sweep --dask`: the same rows as the local pool, on a real scheduler, whatever happens to a worker."""
 
 import os
-import pickle
+import resource
 import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from itertools import islice
 from pathlib import Path
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from simharness.search.cluster import Cluster as SearchCluster
+from simharness.support import dask_cluster
+from simharness.support.code_digests import InstalledCode
 from simharness.support.errors import OperationalError
-from simharness.support.worker_process import WorkerSetup, result_of
-from simharness.sweep import dask_cluster
+from simharness.support.run_context.machine_inputs import note_inputs
+from simharness.support.worker_pool import Call, WorkerPool
+from simharness.support.worker_process import WorkerSetup
+from simharness.sweep.ordered_map import ordered_map
 from simharness.sweep.task import RunId
 from tests.cli.support import HOLDS, Terminal, command, environment, run_process
-from tests.sweep.test_process_pool import kills_its_worker
+from tests.services.test_cluster import has_ended, local_cluster, wait_until
+from tests.sweep.test_ordered_map import kills_its_worker
 from tests.sweep.test_sweep_of_a_property import write
 
 dask = pytest.importorskip("dask")
@@ -89,6 +91,24 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
             process.wait()
 
 
+def connect(address: str = "", local_threads: int = 1) -> closing[dask_cluster.Cluster]:
+    return closing(dask_cluster.Cluster("--dask", address, Path(".simharness"), local_threads))
+
+
+def map_on_dask(function: Callable, items: Iterator, address: str, local_threads: int) -> Iterator:
+    with connect(address, local_threads) as connection:
+        yield from ordered_map(function, items, connection)
+
+
+def call_once(pool: WorkerPool, item: object) -> Call:
+    call = Call()
+    assert pool.busy_count < pool.capacity()
+    pool.submit(call, item)
+    while not pool.receive():
+        pool.wait(1)
+    return call
+
+
 def test_a_lost_worker_changes_no_row(simharness: Terminal, cluster: Cluster) -> None:
     """One of two workers is killed in the middle; the row files of cluster and local pool are equal."""
     address, (_, *workers) = cluster
@@ -144,7 +164,7 @@ def test_a_cluster_has_the_hash_seed_of_the_command(cluster: Cluster, monkeypatc
     """Its workers were started without one."""
     monkeypatch.setenv("PYTHONHASHSEED", "5")
     expected = int(subprocess.check_output([sys.executable, "-c", "print(hash('a'))"]))
-    assert list(dask_cluster.parallel_map(hash, iter("aaaa"), cluster[0], 0)) == [expected] * 4
+    assert list(map_on_dask(hash, iter("aaaa"), cluster[0], 0)) == [expected] * 4
 
 
 @pytest.fixture
@@ -165,19 +185,17 @@ def traffic(monkeypatch: pytest.MonkeyPatch) -> bytearray:
 
 def test_a_sweep_sends_no_secret(cluster: Cluster, traffic: bytearray, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DEPLOY_TOKEN", "made-up-secret")
-    assert list(dask_cluster.parallel_map(os.getenv, iter(["DEPLOY_TOKEN"]), cluster[0], 0)) == [None]
+    assert list(map_on_dask(os.getenv, iter(["DEPLOY_TOKEN"]), cluster[0], 0)) == [None]
     assert b"DEPLOY_TOKEN" in traffic, "the items were not recorded"
     assert b"made-up-secret" not in traffic
 
 
 def test_a_search_sends_no_secret(cluster: Cluster, traffic: bytearray, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("DEPLOY_TOKEN", "made-up-secret")
-    with closing(SearchCluster(cluster[0], Path(".simharness"), warn=print)) as search_cluster:
-        search_cluster.count_new_threads()
-        worker = search_cluster.start_worker(WorkerSetup.of(os.getenv), os.environ)
-        worker.send(pickle.dumps("DEPLOY_TOKEN"))
-        assert result_of(worker.answer()) is None
-        worker.ask_to_end()
+    with connect(cluster[0]) as connection, closing(WorkerPool(0, connection, replaces_lost_workers=False)) as pool:
+        pool.configure(WorkerSetup.of(os.getenv), os.environ)
+        call = call_once(pool, "DEPLOY_TOKEN")
+    assert (call.answer, call.error) == (None, None)
     assert os.environ["PATH"].encode() in traffic, "the environment was not recorded"
     assert b"made-up-secret" not in traffic
 
@@ -194,11 +212,11 @@ def test_a_sweep_stops_if_the_workers_lack_a_variable(
 
 def test_a_run_that_never_ends_is_killed_with_its_sweep(cluster: Cluster) -> None:
     """Both workers are busy with such runs when the first sweep is closed."""
-    stuck = dask_cluster.parallel_map(time.sleep, iter([0, *[999] * 6]), cluster[0], 0)
+    stuck = map_on_dask(time.sleep, iter([0, *[999] * 6]), cluster[0], 0)
     assert next(stuck) is None
     time.sleep(1)
     stuck.close()
-    assert list(dask_cluster.parallel_map(abs, iter(range(-8, 0)), cluster[0], 0)) == list(range(8, 0, -1))
+    assert list(map_on_dask(abs, iter(range(-8, 0)), cluster[0], 0)) == list(range(8, 0, -1))
 
 
 def dies_once(mark: Path) -> str:
@@ -209,43 +227,92 @@ def dies_once(mark: Path) -> str:
 
 
 def test_a_lost_process_is_replaced(tmp_path: Path) -> None:
-    assert list(dask_cluster.parallel_map(dies_once, iter([tmp_path / "a", tmp_path / "b"]), "", 1)) == ["a", "b"]
+    assert list(map_on_dask(dies_once, iter([tmp_path / "a", tmp_path / "b"]), "", 1)) == ["a", "b"]
 
 
 def own_pid(_: int) -> int:
     return os.getpid()
 
 
-def test_idle_processes_are_replaced_if_dead_and_end_after_their_sweep(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_processes_are_replaced_if_dead_and_end_with_their_pool() -> None:
     """A dead one costs no retry."""
-    monkeypatch.setattr(dask_cluster, "_RETRIES", 0)
-    monkeypatch.setattr(dask_cluster, "_IDLE_S", 1)
-    items = [0]
-    pids = dask_cluster.parallel_map(own_pid, _Refilled(items), "", 1)
-    first = next(pids)
-    os.kill(first, signal.SIGKILL)
-    time.sleep(0.2)
-    items.append(1)
-    (second,) = pids
-    assert second != first
-    time.sleep(3)
-    with pytest.raises(ProcessLookupError):
-        os.kill(second, 0)
+    with connect() as connection:
+        with closing(WorkerPool(0, connection, replaces_lost_workers=False)) as pool:
+            pool.configure(WorkerSetup.of(own_pid))
+            first = call_once(pool, 0).answer
+            os.kill(first, signal.SIGKILL)
+            time.sleep(0.2)
+            second = call_once(pool, 1).answer
+        assert second not in (first, None)
+        wait_until(lambda: has_ended(second))
 
 
-class _Refilled:
-    """An iterator that continues when its list gets new items."""
+def test_a_sweep_follows_a_cluster_that_grows_and_shrinks(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(InstalledCode, "of_this_process", lambda _: None)  # comparing takes seconds
+    with local_cluster(1) as scheduler, connect(scheduler.scheduler_address) as connection:
+        pids = ordered_map(own_pid, iter(range(10**9)), connection)
+        first = next(pids)
+        scheduler.scale(2)
+        second = next(pid for pid in pids if pid != first)
+        scheduler.scale(0)
+        wait_until(lambda: not connection.thread_counts)
+        scheduler.scale(1)
+        assert any(pid not in (first, second) for pid in pids)
+        pids.close()
 
-    def __init__(self, items: list[int]) -> None:
-        self._items = items
 
-    def __iter__(self) -> "_Refilled":
-        return self
+def test_a_sweep_refuses_a_worker_with_other_code(
+    simharness: Terminal, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app = simharness.directory / "app.py"
+    app.write_text("limit = 1")
+    file = simharness.write("x.toml", HOLDS)
+    code = InstalledCode.of_this_process(outputs=Path(".simharness"))
+    monkeypatch.setattr(InstalledCode, "of_this_process", lambda _: code)
+    app.write_text("limit = 2")
+    said = simharness("sweep", file, "--seeds", "0..8", "--dask", cluster[0])
+    assert (said.code, len(said.err.splitlines())) == (2, 1)
+    assert "app.py differs from this machine" in said.err
 
-    def __next__(self) -> int:
-        if not self._items:
-            raise StopIteration
-        return self._items.pop()
+
+def test_the_row_file_is_not_code(simharness: Terminal, cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It changes between the start of the sweep and the start of a worker."""
+    of_this_process = InstalledCode.of_this_process
+
+    def without_rows(outputs: Path) -> InstalledCode:
+        code = of_this_process(outputs)
+        assert [name for name in code.versions if name.endswith("rows.json")] == []
+        return code
+
+    monkeypatch.setattr(InstalledCode, "of_this_process", without_rows)
+    file = simharness.write("x.toml", HOLDS)
+    assert simharness("sweep", file, "--seeds", "0..2", "--out", "rows.json").code == 0
+    assert simharness("sweep", file, "--seeds", "0..4", "--out", "rows.json", "--dask", cluster[0]).code == 0
+
+
+class _DiffersInEachProcess:
+    name = "rows.csv"
+
+    def digest(self) -> str:
+        return str(os.getpid())
+
+
+def uses_another_file(_: int) -> None:
+    note_inputs([_DiffersInEachProcess()])
+
+
+def test_a_sweep_refuses_a_result_from_another_data_file(cluster: Cluster) -> None:
+    with pytest.raises(OperationalError, match=r"tcp://.*: rows\.csv differs from this machine"):
+        next(map_on_dask(uses_another_file, iter([0]), cluster[0], 0))
+
+
+def test_a_large_cluster_raises_the_limit_on_open_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    limits = []
+    monkeypatch.setattr(resource, "getrlimit", lambda _: (256, 4_096))
+    monkeypatch.setattr(resource, "setrlimit", lambda _, limit: limits.append(limit))
+    for count in (200, 1_000):
+        dask_cluster._allow_open_files(count)
+    assert limits == [(1_000, 4_096)]
 
 
 def test_a_cluster_without_workers_or_scheduler(simharness: Terminal, cluster: Cluster) -> None:
@@ -268,7 +335,7 @@ def test_a_cluster_without_workers_or_scheduler(simharness: Terminal, cluster: C
 
 def test_a_run_that_kills_its_workers_is_named() -> None:
     with pytest.raises(OperationalError, match="exit code 7, in the run of seed 9"):
-        list(dask_cluster.parallel_map(kills_its_worker, iter([RunId(9, {})]), "", 1))
+        list(map_on_dask(kills_its_worker, iter([RunId(9, {})]), "", 1))
 
 
 def kills_at_seed_77(seed: int) -> int:
@@ -276,26 +343,29 @@ def kills_at_seed_77(seed: int) -> int:
 
 
 def test_short_runs_share_a_task_and_keep_their_seeds() -> None:
-    seeds = dask_cluster.parallel_map(kills_at_seed_77, iter(range(200)), "", 2)
+    seeds = map_on_dask(kills_at_seed_77, iter(range(200)), "", 2)
     assert list(islice(seeds, 40)) == list(range(40))
     with pytest.raises(OperationalError, match="in the run of 77"):
         list(seeds)
-    assert list(dask_cluster.parallel_map(abs, iter(range(5_000)), "", 2)) == list(range(5_000))
+    assert list(map_on_dask(abs, iter(range(5_000)), "", 2)) == list(range(5_000))
 
 
-@given(st.lists(st.integers()), st.integers(1, 9))
-def test_batches_keep_the_order(items: list[int], most: int) -> None:
-    batches = dask_cluster._batches(items, most)
-    assert [item for batch in batches for item in batch] == items
-    assert len(batches) <= most
+def fails_at_seed_150(seed: int) -> int:
+    return seed if seed != 150 else 1 // 0
+
+
+def test_an_error_in_a_batch_comes_after_the_results_before_it() -> None:
+    seeds = map_on_dask(fails_at_seed_150, iter(range(300)), "", 1)
+    assert list(islice(seeds, 150)) == list(range(150))
+    with pytest.raises(ZeroDivisionError):
+        next(seeds)
 
 
 def test_a_local_cluster_leaves_the_usual_port_free() -> None:
     """Else a second sweep prints a warning."""
-    results = dask_cluster.parallel_map(abs, iter([-1, -2]), "", 1)
-    assert next(results) == 1
-    assert distributed.default_client().cluster.scheduler.http_server.port != 8787
-    assert list(results) == [2]
+    with connect() as connection:
+        assert connection._client.cluster.scheduler.http_server.port != 8787
+        assert list(ordered_map(abs, iter([-1, -2]), connection)) == [1, 2]
 
 
 @pytest.mark.parametrize("address", ["tcp://127.0.0.1:9", "tls://127.0.0.1:9"])

@@ -22,8 +22,8 @@ from simharness.simulator.bundle.files import check_output_file, write_file
 from simharness.simulator.plugins import registry
 from simharness.support.errors import UnavailableError, choose
 from simharness.support.units import NS_PER_S
+from simharness.sweep.ordered_map import ordered_map
 from simharness.sweep.planted_bugs import BugRow, Detection, PlantedBug, bugs_of
-from simharness.sweep.process_pool import parallel_map
 
 _FILE_MARK: Final = "# Planted bug "
 """The start of every file that this command writes. Other files are never overwritten."""
@@ -135,7 +135,7 @@ def _drop_unavailable(bugs: Sequence[tuple[str, PlantedBug]], *, may_skip: bool)
 def _search_all(args: argparse.Namespace, bugs: Sequence[PlantedBug]) -> Iterator[_TimedSearch]:
     """Search for the bugs in parallel, save their scenarios, and yield the results in order."""
     jobs = min(args.jobs or os.cpu_count() or 1, len(bugs))
-    results = map(_timed_search, bugs) if jobs == 1 else parallel_map(_timed_search, iter(bugs), jobs)
+    results = map(_timed_search, bugs) if jobs == 1 else ordered_map(_timed_search, iter(bugs), jobs)
     for bug, result in zip(bugs, results, strict=True):
         if result.search.scenario:
             text = f"{_FILE_MARK}{bug.name}, found by {result.search.by}.\n{result.search.scenario}"

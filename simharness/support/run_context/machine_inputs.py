@@ -1,7 +1,7 @@
 """Detect that a run on another machine has used other files or programs than this machine has.
 
 A *machine input* is something that a run uses and its scenario does not contain, such as a data file
-or a server. A worker on a cluster runs each job inside `collecting_inputs`, and returns a digest of
+or a server. A worker on a cluster runs each item inside `collecting_inputs`, and returns a digest of
 each input. The main process accepts the result only if it computes the same digests.
 """
 

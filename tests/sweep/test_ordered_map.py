@@ -14,7 +14,7 @@ from uuid import uuid4
 import pytest
 
 from simharness.support.errors import InputError, OperationalError, RefusedError
-from simharness.sweep.process_pool import parallel_map
+from simharness.sweep.ordered_map import ordered_map
 from simharness.sweep.task import RunId
 from tests.cli.support import HOLDS, Terminal, command, environment
 from tests.live.endings import MARK, PATIENCE_S, SIGNALS, marked, wait_until
@@ -57,9 +57,9 @@ def kills_itself(item: int) -> int:
 @pytest.mark.slow
 def test_answers_come_in_the_order_of_the_items() -> None:
     """Whoever is done first; with more processes than items too; nothing to do is nothing."""
-    assert list(parallel_map(slow_first, iter(range(30)), 3)) == [item * item for item in range(30)]
-    assert list(parallel_map(slow_first, iter([7]), 4)) == [49]
-    assert list(parallel_map(slow_first, iter([]), 2)) == []
+    assert list(ordered_map(slow_first, iter(range(30)), 3)) == [item * item for item in range(30)]
+    assert list(ordered_map(slow_first, iter([7]), 4)) == [49]
+    assert list(ordered_map(slow_first, iter([]), 2)) == []
 
 
 @pytest.mark.slow
@@ -72,9 +72,9 @@ def test_items_are_taken_as_they_are_wanted() -> None:
             taken.append(len(taken))
             yield taken[-1]
 
-    answers = parallel_map(slow_first, endless(), 2)
+    answers = ordered_map(slow_first, endless(), 2)
     assert [next(answers) for _ in range(3)] == [0, 1, 4]
-    answers.close()  # type: ignore[attr-defined]  # a generator
+    answers.close()
     assert len(taken) <= 3 + 2 * 4
 
 
@@ -82,17 +82,29 @@ def test_items_are_taken_as_they_are_wanted() -> None:
 def test_worker_errors_and_deaths_reach_the_caller() -> None:
     """A refusal with its rule, our own mistake as it is, a death from outside, and the wish to end of a whole group."""
     with pytest.raises(RefusedError, match="rule: 5 is none"):
-        list(parallel_map(refuses, iter([5]), 2))
+        list(ordered_map(refuses, iter([5]), 2))
     with pytest.raises(ValueError, match="0"):
-        list(parallel_map(refuses_the_first_late, iter([0, 1]), 2))
+        list(ordered_map(refuses_the_first_late, iter([0, 1]), 2))
     with pytest.raises(ZeroDivisionError):
-        list(parallel_map(breaks, iter([0]), 2))
+        list(ordered_map(breaks, iter([0]), 2))
     with pytest.raises(OperationalError, match="a worker process ended by itself, exit code -9"):
-        list(parallel_map(kills_itself, iter([int(signal.SIGKILL)]), 2))
+        list(ordered_map(kills_itself, iter([int(signal.SIGKILL)]), 2))
     with pytest.raises(OperationalError, match="in the run of seed 9, ring"):
-        list(parallel_map(kills_its_worker, iter([RunId(9, {"strategy": "ring"})]), 2))
+        list(ordered_map(kills_its_worker, iter([RunId(9, {"strategy": "ring"})]), 2))
     with pytest.raises(KeyboardInterrupt):
-        list(parallel_map(kills_itself, iter([int(signal.SIGTERM)]), 2))
+        list(ordered_map(kills_itself, iter([int(signal.SIGTERM)]), 2))
+
+
+def dies_unless_first(item: int) -> int:
+    return slow_first(item) if item == 0 else os._exit(7)
+
+
+@pytest.mark.slow
+def test_the_results_before_a_lost_worker_are_yielded() -> None:
+    results = ordered_map(dies_unless_first, iter(range(2)), 2)
+    assert next(results) == 0
+    with pytest.raises(OperationalError, match="in the run of 1"):
+        next(results)
 
 
 @on_linux
@@ -113,7 +125,7 @@ def test_a_signal_while_a_worker_starts(monkeypatch: pytest.MonkeyPatch, capfd: 
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         with pytest.raises(KeyboardInterrupt):
-            list(parallel_map(abs, iter([1]), 2))
+            list(ordered_map(abs, iter([1]), 2))
         for pid in started:
             with pytest.raises(ChildProcessError):  # it has been waited for
                 os.waitpid(pid, 0)
