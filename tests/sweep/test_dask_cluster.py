@@ -210,12 +210,19 @@ def test_a_sweep_stops_if_the_workers_lack_a_variable(
     assert "seed 0 gives a different result on this machine" in said.err
 
 
-def test_a_run_that_never_ends_is_killed_with_its_sweep(cluster: Cluster) -> None:
+def never_ends(folder: Path | None) -> None:
+    if folder is not None:
+        folder.joinpath(f"{os.getpid()}.pid").touch()
+        time.sleep(999)
+
+
+def test_a_run_that_never_ends_is_killed_with_its_sweep(cluster: Cluster, tmp_path: Path) -> None:
     """Both workers are busy with such runs when the first sweep is closed."""
-    stuck = map_on_dask(time.sleep, iter([0, *[999] * 6]), cluster[0], 0)
+    stuck = map_on_dask(never_ends, iter([None, *[tmp_path] * 6]), cluster[0], 0)
     assert next(stuck) is None
-    time.sleep(1)
+    wait_until(lambda: len(list(tmp_path.glob("*.pid"))) == 2)
     stuck.close()
+    wait_until(lambda: all(has_ended(int(file.stem)) for file in tmp_path.glob("*.pid")))
     assert list(map_on_dask(abs, iter(range(-8, 0)), cluster[0], 0)) == list(range(8, 0, -1))
 
 
