@@ -12,5 +12,6 @@ PLUGIN = Plugin(
         "decode_event": "simharness.processes.shared.program_events:untagged",
         "coverage": "simharness.processes.coverage:add_coverage",
         "failure": "simharness.processes.report.failure:refine_failure",
+        "job_context": "simharness.processes.host.measured_coverage:CoverageOfJobs",
     },
 )
