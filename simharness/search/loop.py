@@ -9,7 +9,6 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Final, Protocol
 
 from hypothesis import Verbosity
@@ -196,7 +195,7 @@ class Searchable(ABC):
         """Return the object that tells the failures of the running search apart."""
         return DistinctFailures(session, self.name)
 
-    def history_store(self, path: Path, session: Session) -> HistoryStore | None:
+    def history_store(self, path: str, session: Session) -> HistoryStore | None:
         """Return the file of a test that resumes its list in the next session. Other tests have none."""
         del path, session
         return None

@@ -10,7 +10,10 @@ from typing import Final
 
 import msgspec
 
-from simharness.services.consistency.trial_list import ConsistencyCoverage
+from simharness.services.consistency.trial_list import (
+    ConsistencyCoverage,
+    trials_of,
+)
 from simharness.services.faults.fault_list import EntryStatus, FaultList
 from simharness.services.faults.fault_variant import FaultVariant
 from simharness.services.faults.long_faults import MAX_SHORT_NS
@@ -150,7 +153,7 @@ def fault_coverage(fault_list: FaultList) -> FaultCoverage:
         has_lines=any(entry.variant is FaultVariant.STALLS for entry in fault_list.entries),
         copies=fault_list.copies,
         processes=fault_list.processes,
-        consistency=fault_list.consistency.coverage() if fault_list.consistency else None,
+        consistency=trials.coverage() if (trials := trials_of(fault_list)) else None,
         tried_earlier=fault_list.history.count_tried_only_earlier(fault_list.log),
         never_tried=fault_list.history.count_never_tried(fault_list.log),
     )
@@ -158,8 +161,8 @@ def fault_coverage(fault_list: FaultList) -> FaultCoverage:
 
 def not_tried(fault_list: FaultList) -> Iterator[str]:
     """Yield a phrase for each gap in the search, with any option that would close it in parentheses."""
-    if fault_list.consistency:
-        yield from fault_list.consistency.gaps
+    if trials := trials_of(fault_list):
+        yield from trials.gaps
     yield from _untried_variants(fault_list)
     yield from _untried_power_losses(fault_list)
     can_hit_services = bool(fault_list.has_lost_power)  # it has a key for each such service

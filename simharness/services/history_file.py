@@ -48,8 +48,8 @@ class HistoryFile:
         result: The result of the test's search. It has the log to save, and receives warnings.
     """
 
-    def __init__(self, path: Path, options: Options, result: ServiceResult) -> None:
-        self._path = path
+    def __init__(self, path: str | Path, options: Options, result: ServiceResult) -> None:
+        self._path = Path(path)
         self._display_path = os.path.relpath(path, options.directory)
         self._result = result
         self._is_resuming = False

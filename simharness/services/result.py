@@ -12,7 +12,10 @@ from simharness.search.result import ListProgress, SavedReport, SearchResult
 from simharness.search.result_record import ListSummary, ResultRecord
 from simharness.services.consistency.findings.distinct_findings import format_findings
 from simharness.services.consistency.findings.finding import Finding
-from simharness.services.consistency.trial_list import LIMITS_OF_EVERY_CHECK
+from simharness.services.consistency.trial_list import (
+    LIMITS_OF_EVERY_CHECK,
+    trials_of,
+)
 from simharness.services.fault_coverage import fault_coverage, not_tried
 from simharness.services.faults.fault_list import EntryStatus, FaultList
 from simharness.services.search_page import draw_search
@@ -53,7 +56,7 @@ class ServiceResult(SearchResult):
     def list_progress(self) -> ListProgress | None:
         """Return the position among the trials, or among the single faults."""
         fault_list = self.fault_list
-        if trials := fault_list.consistency:
+        if trials := trials_of(fault_list):
             failed = sum(example in self.failed_examples for example in trials.examples.values())
             text = f"{len(trials.examples)} of {len(trials.trials)} trials, {failed} failed"
             left = len(trials.trials) - len(trials.examples) - len(trials.rejected)
@@ -63,14 +66,14 @@ class ServiceResult(SearchResult):
         pending = fault_list.count(EntryStatus.PENDING)
         done = len(fault_list.entries) - pending
         # Some examples serve other purposes, and an example with stalls tries several entries.
-        examples_left = pending * fault_list.examples / done if done else pending
+        examples_left = pending * fault_list.examples // done if done else pending
         text = f"{fault_list.count(EntryStatus.TRIED)} of {len(fault_list.entries)} faults"
         return ListProgress(text, fault_list.is_done, examples_left, ends_search=False)
 
     def draw_page(self, record: ResultRecord, link_to: Callable[[Failure], str]) -> str | None:
         """Return the page, if the search has a list or a fault had an effect."""
         fault_list = self.fault_list
-        if fault_list.entries or fault_list.consistency or (fault_list.examples and self.hits.by_kind):
+        if fault_list.entries or trials_of(fault_list) or (fault_list.examples and self.hits.by_kind):
             return draw_search(record, self, fault_list, self.findings, link_to)
         return None
 
@@ -103,7 +106,7 @@ class ServiceResult(SearchResult):
 
     def _not_hit(self) -> list[str]:
         # Consistency checks and tests under `--simulate` have their own account of what was tried.
-        if self.fault_list.consistency or self._is_existing_test:
+        if trials_of(self.fault_list) or self._is_existing_test:
             return []
         largest = self.determinism.largest_scenario
         service_of = {} if largest is None else table_of(largest).service_by_peer()
@@ -113,7 +116,7 @@ class ServiceResult(SearchResult):
     def _untried_startups(self) -> Iterator[str]:
         fault_list = self.fault_list
         largest = self.determinism.largest_scenario
-        if largest is None or fault_list.consistency:
+        if largest is None or trials_of(fault_list):
             return
         has_services = len(largest.peers) > 1  # one peer runs the test function
         if has_services and 0 < len(fault_list.shared_starts) < fault_list.examples:

@@ -13,7 +13,7 @@ from simharness.search.failures import Failure
 from simharness.search.result import SearchResult
 from simharness.search.result_record import ResultRecord, SearchVerdict
 from simharness.services.consistency.findings.finding import Finding
-from simharness.services.consistency.trial_list import TrialList
+from simharness.services.consistency.trial_list import TrialList, trials_of
 from simharness.services.faults.fault_list import Entry, EntryStatus, FaultList
 
 _MEANINGS: Final = {
@@ -104,6 +104,6 @@ def draw_search(
         failures=stats.ranked_failures(),
         findings=findings,
         rows=rows,
-        trials=trial_cells(fault_list.consistency, stats),
+        trials=trial_cells(trials_of(fault_list), stats),
         link_to=link_to,
     )

@@ -13,6 +13,7 @@ from simharness.search.distinct_failures import DistinctFailures
 from simharness.search.failures import Discovery, Failure
 from simharness.search.options import Options
 from simharness.search.session_options import Session
+from simharness.services.shared.service_table import ServiceTestDecl
 from simharness.simulator.scenario.mutations import After, Triggered
 from tests.stateful.running import project, run_pytest
 
@@ -113,7 +114,7 @@ def test_small(number):
 
 
 def test_a_failure_with_further_faults_is_a_repeat() -> None:
-    base = sim.Scenario(name="x", seed=0, duration_ns=1, peers=(), default_link=None)
+    base = sim.Scenario(name="x", seed=0, duration_ns=1, peers=(), default_link=None, test=ServiceTestDecl())
 
     def failure(number: int, label: str, *summaries: str) -> Failure:
         sites = [Site(service="api", type="request", other="db", summary=summary) for summary in summaries]

@@ -20,9 +20,10 @@ from simharness.search.failures import Failure
 from simharness.search.options import Options
 from simharness.search.result import SearchResult
 from simharness.search.session_options import Session
-from simharness.services.consistency.trial_list import ListedTrial, TrialList
+from simharness.services.consistency.trial_list import ListedTrial, ListWithTrials, TrialList
 from simharness.services.faults.fault_list import Entry
 from simharness.services.faults.fault_variant import FaultVariant
+from simharness.services.result import ServiceResult
 from simharness.services.shared.service_table import ConsistencyTrial
 
 
@@ -110,14 +111,14 @@ def test_the_time_left_is_shown(
     monkeypatch.setattr(status_line.StatusLine, "show", lambda _, text: shown.append(text))
     config: Any = SimpleNamespace(pluginmanager=SimpleNamespace(getplugin=lambda _: None))
     observer = TerminalObserver(config, Session(Options()))
-    stats = SearchResult()
+    stats = ServiceResult()
     if kind == "faults":
         stats.fault_list.entries = [Entry(Site.of_line("test", ""), 1, FaultVariant.REPLY_LOST) for _ in range(302)]
         for entry in stats.fault_list.entries[:2]:
             entry.mark_tried(2)
     if kind == "trials":
         trials = [ListedTrial(ConsistencyTrial(requests=(1, 1)), "")] * 33
-        stats.fault_list.consistency = TrialList(trials=trials, examples={0: 2, 1: 3, 2: 4})
+        stats.fault_list = ListWithTrials(trials=TrialList(trials=trials, examples={0: 2, 1: 3, 2: 4}))
 
     stats.counts.examples = 1  # a known failure
     observer.loop_began(Options(seconds=seconds), stats)

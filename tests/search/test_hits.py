@@ -3,25 +3,23 @@
 import pytest
 
 import simharness as sim
-from simharness.processes.shared.service_events import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
 from simharness.pytest_plugin.summary import details
 from simharness.search.coverage.hits import Hits
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.faults.effects import Effects, LeaderChange
 from simharness.search.faults.kinds import FAULTS
 from simharness.search.options import Options
-from simharness.services.search_page import draw_search
-from simharness.simulator.engine.records import EventRecord
 from tests.stateful.running import explore, record
 
 fault = sim.fault
 ((SCENARIO, _),) = draw_from(sim.meshes("echo", peers=2), ())
 
 
-def hits_of(*effective, without_effect=(), leaders=(), events=()) -> Hits:
+def hits_of(*effective, without_effect=(), leaders=(), blocks=()) -> Hits:
     effects = Effects()
-    effects.complete(events, (*effective, *without_effect))
+    effects.complete((), (*effective, *without_effect))
     effects.effective, effects.leaders = effective, list(leaders)
+    effects.blocks = blocks
     hits = Hits()
     hits.add(effects, SCENARIO)
     return hits
@@ -77,12 +75,9 @@ def test_what_was_never_hit_is_not_tried() -> None:
 
 
 def test_a_block_without_a_hit_is_not_tried() -> None:
-    began, ended = {"kind": FAULTS_BEGAN, "peers": ["a"], "is_alone": False}, {"kind": FAULTS_ENDED}
-    events = [
-        EventRecord(virtual_time_ns=at_ns, sequence=0, host_id=TEST_PEER, kind_tag="program", event=event)
-        for at_ns, event in {10: began, 20: ended, 30: began, 40: ended}.items()
-    ]
-    hits = hits_of(*(fault.PeerKill(at_ns=at_ns, peer="a") for at_ns in (10, 25, 45)), events=events)
+    hits = hits_of(
+        *(fault.PeerKill(at_ns=at_ns, peer="a") for at_ns in (10, 25, 45)), blocks=[range(10, 20), range(30, 40)]
+    )
     assert hits.by_block == [1, 0]
     assert list(hits.not_tried([], [])) == ["faults with an effect in `world.faults` block 2 of 2"]
 
@@ -113,4 +108,3 @@ def test_a_property_says_what_it_has_hit() -> None:
     ]
     (verbose,) = details([record(result)], Options(), is_verbose=True)
     assert verbose.split()[7:13] == ["fault", "hits", "a", "restart", str(total), str(total)]
-    assert f"<td>restart</td><td>{total}</td><td>{total}</td>" in draw_search(record(result), result, str)

@@ -13,8 +13,7 @@ from simharness.processes.shared.interactions import INTERACTION, Site, interact
 from simharness.report.html.run_page import history_of
 from simharness.report.story.failure_history import fault_lines
 from simharness.report.story.run_report import record_run
-from simharness.search.coverage.counters import count
-from simharness.search.faults.effects import Effects
+from simharness.search.coverage.vacuity import goals_of_run
 from simharness.search.result import SearchResult
 from simharness.services.faults.planned_example import PlannedExample
 from simharness.simulator.plugins.registry import KINDS
@@ -118,7 +117,7 @@ def test_a_run_says_so_if_it_cannot_see_the_changes(monkeypatch: pytest.MonkeyPa
     assert [event.host for event in run.trace.of_kind("ProgramFilesUnseen")] == ["api"]
     result = SearchResult()
     result.is_finished = True
-    result.counters.update(count(run.records, run.scenario, (), Effects()))
+    result.goals = goals_of_run(run, {}, {}, KINDS)
     assert "could not try a crash between" in "".join(record(result).warnings)
 
 

@@ -21,7 +21,7 @@ from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.options import DEV, FIX, Options
 from simharness.search.shrink.passes import at_first_visits
 from simharness.services.consistency.planner import ServicePlanner
-from simharness.services.consistency.trial_list import CheckFindings, ListedTrial
+from simharness.services.consistency.trial_list import CheckFindings, FindingsWithCheck, ListedTrial, trials_of
 from simharness.services.fault_coverage import not_tried
 from simharness.services.faults.fault_list import EntryStatus, FaultList
 from simharness.services.faults.fault_variant import FaultVariant
@@ -278,9 +278,9 @@ def test_faults_move_to_the_first_visits_with_their_ends() -> None:
 def test_a_rejected_trial_finishes_the_list_but_is_not_tried() -> None:
     planner = ServicePlanner(0, has_arguments=True)
     trial = ListedTrial(ConsistencyTrial(requests=(1, 2)), "overlap")
-    planner.tell(Findings(consistency=CheckFindings(trials=[trial])))
+    planner.tell(FindingsWithCheck(check=CheckFindings(trials=[trial])))
     planner.tell(Findings(is_rejected=True))
-    trial_list = planner.fault_list.consistency
+    trial_list = trials_of(planner.fault_list)
     assert trial_list is not None
     assert trial_list.is_done
     assert trial_list.coverage().tried == 0

@@ -10,12 +10,13 @@ from simharness.pytest_plugin.summary import totals
 from simharness.search.options import Options
 from simharness.search.result import SearchResult
 from simharness.services.consistency.planner import ServicePlanner
-from simharness.services.consistency.trial_list import CheckFindings, ListedTrial
+from simharness.services.consistency.trial_list import CheckFindings, FindingsWithCheck, ListedTrial
 from simharness.services.fault_coverage import fault_coverage
 from simharness.services.faults.fault_list import EntryStatus, FaultList
 from simharness.services.faults.history import History, PastEntry, SearchLog
 from simharness.services.faults.planned_example import Findings, PlannedExample
-from simharness.services.history_file import HistoryFile
+from simharness.services.history_file import HistoryFile, history_of
+from simharness.services.result import ServiceResult
 from simharness.services.shared.service_table import ConsistencyTrial, TrialFault
 from tests.services.test_planner import findings_of, request
 from tests.stateful.running import record
@@ -96,7 +97,7 @@ def check_of(requests: int, *, races: bool = True, has_preludes: bool = False) -
 
     def run(planned: PlannedExample) -> Findings:
         trials = [ListedTrial(trial, "") for trial in children(planned.consistency)]
-        return Findings(consistency=CheckFindings(trials=trials))
+        return FindingsWithCheck(check=CheckFindings(trials=trials))
 
     return run
 
@@ -181,11 +182,12 @@ def test_ancestors_in_a_cycle_do_no_harm() -> None:
 
 def run_session(path: Path, options: Options, tried: str) -> tuple[list[str], list[str]]:
     """Return the keys with which a search began, and its notes."""
-    notes: list[str] = []
-    file = HistoryFile(path, options, notes)
-    history = file.start_of(options)
-    file.add(replace(options, history=history), SearchLog(turns={tried: True}))
-    return sorted(history.by_key()), notes
+    result = ServiceResult()
+    file = HistoryFile(path, options, result)
+    options = replace(options, history=file.start_of(options))
+    result.fault_list = FaultList(examples=1, log=SearchLog(turns={tried: True}))
+    file.add(options)
+    return sorted(history_of(options).by_key()), result.notes
 
 
 def test_only_a_random_seed_resumes_and_a_repeat_begins_alike(tmp_path: Path) -> None:
@@ -215,7 +217,9 @@ def test_a_known_failure_without_a_history_keeps_the_start_of_its_seed(tmp_path:
     run_session(path, Options(seed=1, random_seed=1), "a")
     run_session(path, Options(seed=2, random_seed=2), "b")
     options = Options(seed=3, random_seed=3)
-    file = HistoryFile(path, options, [])
+    result = ServiceResult()
+    result.fault_list = FaultList(examples=1, log=SearchLog(turns={"a": True}))
+    file = HistoryFile(path, options, result)
     file.start_of(options)
-    file.add(replace(options, seed=2), SearchLog(turns={"a": True}))
+    file.add(replace(options, seed=2))
     assert run_session(path, Options(seed=2, random_seed=4, repeats_resumed=True), "c") == (["a"], [])

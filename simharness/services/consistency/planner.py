@@ -9,7 +9,12 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from simharness.services.consistency.trial_list import CheckFindings, TrialList
+from simharness.services.consistency.trial_list import (
+    CheckFindings,
+    ListWithTrials,
+    TrialList,
+    check_in,
+)
 from simharness.services.consistency.trial_queue import QueuedTrial, TrialQueue
 from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.services.faults.planner import BaselinePlanner
@@ -26,7 +31,10 @@ class ServicePlanner(BaselinePlanner):
     arguments. In that case, a new baseline lists new trials.
     """
 
+    fault_list: ListWithTrials
+
     def _set_up(self) -> None:
+        self.fault_list = ListWithTrials(history=self.fault_list.history)
         super()._set_up()
         self._trial_queue = TrialQueue(self.fault_list.history, self.fault_list.log)
         self._running_trials: dict[str, QueuedTrial] = {}
@@ -36,7 +44,7 @@ class ServicePlanner(BaselinePlanner):
         reports. A resumed search may skip those trials, so one trial reports on all requests."""
 
     def _next_example(self, baseline: PlannedExample) -> PlannedExample | None:
-        if self.fault_list.consistency is None:
+        if self.fault_list.trials is None:
             return super()._next_example(baseline)
         if self._trial_queue.is_empty:
             needs_new_baseline = self._has_arguments and not self._running
@@ -61,13 +69,13 @@ class ServicePlanner(BaselinePlanner):
     def _enter(self, planned: PlannedExample, findings: Findings, example: int) -> None:
         if planned.consistency is not None:
             self._finish_trial(planned, findings, example)
-        elif findings.consistency is not None:  # a baseline with a check
-            self._add_findings(findings.consistency, planned, parent=None)
+        elif (check := check_in(findings)) is not None:  # a baseline with a check
+            self._add_findings(check, planned, parent=None)
         else:
             super()._enter(planned, findings, example)
 
     def _finish_trial(self, planned: PlannedExample, findings: Findings, example: int) -> None:
-        trial_list = self.fault_list.consistency
+        trial_list = self.fault_list.trials
         assert trial_list is not None
         trial = self._running_trials.pop(planned.own_seed)
         self._trial_queue.finish(trial, was_tried=not findings.is_rejected)
@@ -77,14 +85,14 @@ class ServicePlanner(BaselinePlanner):
                 self._must_check_all_requests = True
         else:
             trial_list.examples[trial.number] = example
-        if findings.consistency is not None:
-            self._add_findings(findings.consistency, planned, parent=trial)
+        if (check := check_in(findings)) is not None:
+            self._add_findings(check, planned, parent=trial)
 
     def _add_findings(self, findings: CheckFindings, source: PlannedExample, parent: QueuedTrial | None) -> None:
         """Record what the example `source` has found, and queue its trials. They repeat its seeds and arguments."""
-        if self.fault_list.consistency is None:
-            self.fault_list.consistency = TrialList()
-        trial_list = self.fault_list.consistency
+        if self.fault_list.trials is None:
+            self.fault_list.trials = TrialList()
+        trial_list = self.fault_list.trials
         trial_list.findings.append(findings)
         for listed in findings.trials:
             planned = replace(source, consistency=listed.trial, has_random_faults=False)

@@ -14,6 +14,8 @@ from typing import Final
 import msgspec
 
 from simharness.services.consistency.formats import Difference
+from simharness.services.faults.fault_list import FaultList
+from simharness.services.faults.planned_example import Findings
 from simharness.services.shared.service_table import ConsistencyTrial
 
 _MAX_NAMES: Final = 6
@@ -192,3 +194,26 @@ class TrialList:
         if not self._untried():  # any trial may list further trials
             stale += [str(difference) for difference in self.accepted if difference not in occurred]
         return stale
+
+
+@dataclass
+class ListWithTrials(FaultList):
+    """The list of a test with services. If the test has a consistency check, its trials take the place of entries."""
+
+    trials: TrialList | None = None
+
+
+def trials_of(fault_list: FaultList) -> TrialList | None:
+    """Return the trials of a search, or None if it has not met a consistency check."""
+    return fault_list.trials if isinstance(fault_list, ListWithTrials) else None
+
+
+class FindingsWithCheck(Findings, kw_only=True, omit_defaults=True):
+    """The findings of an example that has run a consistency check."""
+
+    check: CheckFindings
+
+
+def check_in(findings: Findings) -> CheckFindings | None:
+    """Return what the consistency check of an example has discovered. A rejected example discovers nothing."""
+    return findings.check if isinstance(findings, FindingsWithCheck) and not findings.is_rejected else None

@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from enum import Enum
 
 from simharness.processes.shared.interactions import Site
-from simharness.services.consistency.trial_list import TrialList
 from simharness.services.faults.fault_variant import FaultVariant
 from simharness.services.faults.history import History, SearchLog
 
@@ -53,8 +52,6 @@ class FaultList:
 
     entries: list[Entry] = field(default_factory=list)
     """The faults, in the order in which their points occur in the baseline."""
-    consistency: TrialList | None = None
-    """The trials of a consistency check, which take the place of entries."""
     history: History = field(default_factory=History)
     """What earlier searches had tried when this one began."""
     log: SearchLog = field(default_factory=SearchLog)

@@ -14,7 +14,6 @@ import msgspec
 
 from simharness.processes.shared.interactions import Interaction
 from simharness.processes.shared.service_events import VisitedLine
-from simharness.services.consistency.trial_list import CheckFindings
 from simharness.services.faults.fault_variant import FaultVariant
 from simharness.services.shared.service_table import ConsistencyTrial
 from simharness.support.units import NS_PER_S
@@ -124,7 +123,6 @@ class Findings(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The lines at which the test could have stalled."""
     stalled: list[str] = []
     """The lines that got a full-length stall."""
-    consistency: CheckFindings | None = None
 
     # The rest is only for the search's summary. See the fields with the same names in `FaultList`.
     arguments: dict[str, str] = {}

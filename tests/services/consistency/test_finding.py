@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from simharness.search.failures import Failure
 from simharness.services.consistency.findings import finding
 from simharness.services.consistency.findings.diagnosis import cause_of
+from simharness.services.consistency.findings.trial_failure import TrialFailure
 from simharness.services.consistency.formats import Difference
 from tests.processes.running import scenario_of
 from tests.services.consistency.trial_scripts import changed, crash, extra, race
@@ -19,7 +19,7 @@ LOG = changed("log", "n")
 
 def are_one_finding(monkeypatch, first, second, other_requests):
     monkeypatch.setattr(finding, "trial_of", lambda _: first.trial)
-    failure = Failure(property_name="p", kind="event_count", headline="", scenario=scenario_of("failing:values"))
+    failure = TrialFailure(property_name="p", kind="event_count", headline="", scenario=scenario_of("failing:values"))
     one, other = [
         replace(failure, cause=cause_of(log), inconsistency=log.found, differences=(Difference(requests, "t.n"),))
         for log, requests in ((first, "POST /a"), (second, other_requests))

@@ -5,13 +5,14 @@ from msgspec.structs import replace
 
 from simharness.pytest_plugin import reports
 from simharness.search import distinct_failures
-from simharness.search.distinct_failures import DistinctFailures
 from simharness.search.failure_paths import folder
-from simharness.search.failures import Failure
 from simharness.search.options import Options
 from simharness.search.session_options import Session
 from simharness.services.consistency.findings import diagnosis
+from simharness.services.consistency.findings.distinct_findings import DistinctFindings
+from simharness.services.consistency.findings.trial_failure import TrialFailure
 from simharness.services.consistency.formats import Difference
+from simharness.services.result import ServiceResult
 from simharness.support.errors import OutsideError
 from tests.processes.running import scenario_of
 
@@ -24,17 +25,22 @@ def failures(monkeypatch):
         raise OutsideError("the tracer was killed")
 
     monkeypatch.setattr(diagnosis, "from_recording", disturbed)
-    return DistinctFailures(Session(Options()), "p")
+    session = Session(Options())
+    result = ServiceResult("p")
+    session.begin_result(result)
+    return DistinctFindings(session, "p", result.findings)
 
 
 def record(failures, headline, *subjects):
     """Add a failed trial as `Judge` does, and return the failure that stands for it."""
-    failure = Failure(property_name="p", kind="event_count", headline=headline, scenario=scenario_of("failing:values"))
+    failure = TrialFailure(
+        property_name="p", kind="event_count", headline=headline, scenario=scenario_of("failing:values")
+    )
     failure = replace(failure, differences=tuple(Difference("POST /a twice", subject) for subject in subjects))
-    failure = failures.with_cause(failure.with_discovery(number=failures.next_number))
+    failure = failures.examined(failure.with_discovery(number=failures.next_number))
     distinct = failures.repeated_by(failure) or failure
     failures.store(distinct)
-    failures.count_trial(failure, distinct.discovery.number)
+    failures.count(failure, distinct.discovery.number)
     return distinct
 
 
