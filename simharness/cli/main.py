@@ -1,8 +1,10 @@
 """The `simharness` command: parses the command line, runs a subcommand, and reports its errors.
 
-To add a command, list it in `_COMMANDS_BY_PURPOSE` with its module, summary and exit codes. The
+To add a command, list it in `_CORE_COMMANDS` with its module, summary and exit codes. The
 module defines `add_options(parser)` and `run(args)`, which returns the exit code. Besides its own
 options, `args` has `json` and the raw `argv`. Only the chosen command is imported, to start quickly.
+
+A plugin adds commands with `Plugin.commands`, and builds on one of ours with `Plugin.extended_commands`.
 """
 
 import argparse
@@ -16,7 +18,7 @@ from simharness.cli.exit_codes import ABORTED, BAD_INPUT, INTERRUPTED, JUDGED, P
 from simharness.cli.pytest_config import pytest_pythonpath
 from simharness.cli.stdio import guarded_stdout, print_error
 from simharness.simulator.plugins.plugin import Subcommand
-from simharness.simulator.plugins.registry import names, plugin_with
+from simharness.simulator.plugins.registry import extension_plugins, names, plugin_with
 from simharness.support.errors import EngineAbort, InputError, OperationalError, RefusedError
 from simharness.support.interrupts import notes_of
 from simharness.support.process_state import ended_by_signals
@@ -24,81 +26,100 @@ from simharness.support.safe_repr import describe_exception, printable, responsi
 from simharness.support.stale_bytecode import ignore_stale_bytecode
 from simharness.support.version import VERSION
 
-_COMMANDS_BY_PURPOSE: Final = {
-    "get started": {
-        "new": Subcommand(
-            "simharness.cli.commands.new_command", "create an example project with a planted bug", WRITTEN
-        ),
-        "doctor": Subcommand(
-            "simharness.services.commands.doctor_command",
-            "check that executables can run, and list installed servers",
-            "0 executables can run, 2 bad input or they cannot",
-        ),
-    },
-    "run scenarios": {
-        "run": Subcommand(
-            "simharness.cli.commands.run_command", "run scenarios and print their verdicts", f"{JUDGED}, 4 run aborted"
-        ),
-        "check": Subcommand(
-            "simharness.cli.commands.check_command",
-            "validate scenario files without running them",
-            "0 valid, 2 bad input",
-        ),
-        "watch": Subcommand(
-            "simharness.processes.commands.watch_command",
-            "rerun a scenario or a property after each edit",
-            "2 bad input, 130 interrupted",
-        ),
-        "live": Subcommand(
-            "simharness.live.live_command",
-            "run a scenario in real time, with processes and UDP sockets",
-            f"{JUDGED} or late ticks, 4 a process failed",
-        ),
-    },
-    "search for failures": {
-        "sweep": Subcommand(
-            "simharness.cli.commands.sweep_command",
-            "run a scenario or a property with many seeds",
-            "0 Pass, 1 Fail or nondeterminism, 2 bad input, 3 Inconclusive or untested, 4 run aborted",
-        ),
-        "bugs": Subcommand(
-            "simharness.cli.commands.bugs_command",
-            "check that the tests find each planted bug",
-            "0 all found, 1 a bug was missed or wrongly shrunk, 2 bad input",
-        ),
-    },
-    "understand a failure": {
-        "view": Subcommand("simharness.cli.commands.view_command", "write an HTML page of a run", WRITTEN),
-        "explain": Subcommand(
-            "simharness.cli.commands.explain_command",
-            "show which faults cause a failure",
-            "0 explained, 2 bad input or no failure",
-        ),
-        "shrink": Subcommand(
-            "simharness.cli.commands.shrink_command",
-            "minimise a failing scenario",
-            "0 minimal, 2 bad input or no failure, 3 --max-runs reached",
-        ),
-    },
-    "work with saved runs (bundles)": {
-        "replay": Subcommand(
-            "simharness.cli.commands.replay_command",
-            "rerun a bundle's scenario and compare digests",
-            "0 equal, 1 different, 2 bad input, 4 run aborted",
-        ),
-        "diff": Subcommand(
-            "simharness.cli.commands.diff_command",
-            "show the first difference between two bundles",
-            "0 equal, 1 different, 2 bad input",
-        ),
-        "eval": Subcommand("simharness.cli.commands.eval_command", "re-evaluate a bundle's assertions", JUDGED),
-    },
+_START: Final = "get started"
+_RUN: Final = "run scenarios"
+_SEARCH: Final = "search for failures"
+_UNDERSTAND: Final = "understand a failure"
+_BUNDLES: Final = "work with saved runs (bundles)"
+_PURPOSES: Final = (_START, _RUN, _SEARCH, _UNDERSTAND, _BUNDLES)
+_CORE_COMMANDS: Final = {
+    "new": Subcommand(
+        "simharness.cli.commands.new_command", "create an example project with a planted bug", WRITTEN, _START
+    ),
+    "run": Subcommand(
+        "simharness.cli.commands.run_command",
+        "run scenarios and print their verdicts",
+        f"{JUDGED}, 4 run aborted",
+        _RUN,
+        runs_project_code=True,
+    ),
+    "check": Subcommand(
+        "simharness.cli.commands.check_command",
+        "validate scenario files without running them",
+        "0 valid, 2 bad input",
+        _RUN,
+        runs_project_code=True,
+    ),
+    "watch": Subcommand(
+        "simharness.cli.commands.watch_command",
+        "rerun a scenario or a property after each edit",
+        "2 bad input, 130 interrupted",
+        _RUN,
+        runs_project_code=True,
+    ),
+    "sweep": Subcommand(
+        "simharness.cli.commands.sweep_command",
+        "run a scenario or a property with many seeds",
+        "0 Pass, 1 Fail or nondeterminism, 2 bad input, 3 Inconclusive or untested, 4 run aborted",
+        _SEARCH,
+        runs_project_code=True,
+    ),
+    "bugs": Subcommand(
+        "simharness.cli.commands.bugs_command",
+        "check that the tests find each planted bug",
+        "0 all found, 1 a bug was missed or wrongly shrunk, 2 bad input",
+        _SEARCH,
+    ),
+    "view": Subcommand(
+        "simharness.cli.commands.view_command",
+        "write an HTML page of a run",
+        WRITTEN,
+        _UNDERSTAND,
+        runs_project_code=True,
+    ),
+    "explain": Subcommand(
+        "simharness.cli.commands.explain_command",
+        "show which faults cause a failure",
+        "0 explained, 2 bad input or no failure",
+        _UNDERSTAND,
+        runs_project_code=True,
+    ),
+    "shrink": Subcommand(
+        "simharness.cli.commands.shrink_command",
+        "minimise a failing scenario",
+        "0 minimal, 2 bad input or no failure, 3 --max-runs reached",
+        _UNDERSTAND,
+        runs_project_code=True,
+    ),
+    "replay": Subcommand(
+        "simharness.cli.commands.replay_command",
+        "rerun a bundle's scenario and compare digests",
+        "0 equal, 1 different, 2 bad input, 4 run aborted",
+        _BUNDLES,
+        runs_project_code=True,
+    ),
+    "diff": Subcommand(
+        "simharness.cli.commands.diff_command",
+        "show the first difference between two bundles",
+        "0 equal, 1 different, 2 bad input",
+        _BUNDLES,
+    ),
+    "eval": Subcommand("simharness.cli.commands.eval_command", "re-evaluate a bundle's assertions", JUDGED, _BUNDLES),
 }
-COMMANDS: Final = {name: command for group in _COMMANDS_BY_PURPOSE.values() for name, command in group.items()}
-"""The built-in commands. Installed systems (plugins) can add more."""
-_RUN_PROJECT_CODE: Final = ("run", "live", "check", "replay", "shrink", "explain", "sweep", "view", "watch")
-"""The commands that honour pytest's `pythonpath`. The others may run in an untrusted directory,
-whose configuration must not decide what they import."""
+
+
+def _built_in_commands() -> dict[str, Subcommand]:
+    commands = dict(_CORE_COMMANDS)
+    for plugin in extension_plugins():
+        commands |= plugin.commands
+        for name, module in plugin.extended_commands.items():
+            assert commands[name] is _CORE_COMMANDS[name], "only one plugin can extend a command"
+            commands[name] = commands[name]._replace(module=module)
+    return dict(sorted(commands.items(), key=lambda item: _PURPOSES.index(item[1].purpose)))
+
+
+COMMANDS: Final = _built_in_commands()
+"""The commands of the core and of the packages that extend it, in the order of `--help`. Installed systems can add more."""
 
 
 def main(argv: Sequence[str] | None = None) -> int:
@@ -126,9 +147,9 @@ class _RootParser(ArgumentParser):
 
     def format_help(self) -> str:
         """Return the usual help, followed by the commands."""
-        groups = dict(_COMMANDS_BY_PURPOSE)
-        if system_commands := _system_commands():
-            groups["commands of installed systems"] = system_commands
+        groups: dict[str, dict[str, Subcommand]] = {}
+        for name, command in (COMMANDS | _system_commands()).items():
+            groups.setdefault(command.purpose, {})[name] = command
         width = max(len(name) for commands in groups.values() for name in commands)
         lines = [super().format_help()]
         for heading, commands in groups.items():
@@ -173,7 +194,7 @@ def build_parser(argv: Sequence[str]) -> ArgumentParser:
                 raise _import_error(error) from error
             add_json_option(parser)
             module.add_options(parser)
-            parser.set_defaults(run=module.run)
+            parser.set_defaults(run=module.run, runs_project_code=command.runs_project_code)
     return root
 
 
@@ -190,7 +211,7 @@ def _run_command(argv: Sequence[str]) -> int:
         args = build_parser(argv).parse_args(argv, argparse.Namespace(argv=argv))
     except SystemExit:  # --help or --version has printed its text
         return PASSED
-    if args.command in _RUN_PROJECT_CODE:
+    if args.runs_project_code:
         sys.path[:0] = [folder for folder in pytest_pythonpath() if folder not in sys.path]
     with ended_by_signals():
         try:

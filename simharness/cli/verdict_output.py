@@ -1,4 +1,4 @@
-"""Prints the verdicts of a run for `simharness run`, `live` and `eval`.
+"""Prints the verdicts of a run for commands such as `simharness run` and `eval`.
 
 A verdict is the outcome of one assertion. Its evidence refers to lines of the event log in the
 run's bundle (its output directory). Printing takes two steps: `read_details` looks up everything
@@ -14,19 +14,16 @@ from itertools import islice
 from typing import Any, Final, NamedTuple
 
 from simharness.cli.formatting import LABEL_WIDTH, coloured, count, exact_seconds
-from simharness.processes.report.program_report import IGNORED_KINDS, ignored_errors, program_report
-from simharness.processes.report.unexplained_errors import citing_unexplained, mark_explained
-from simharness.processes.shared.service_events import STATE_COMPARED, TEST_BEGAN
+from simharness.report.story.error_report import REPORT_ERRORS, ErrorReport, error_report
 from simharness.report.story.short_text import without_library_frames
-from simharness.search.coverage.counters import ignored_lines
 from simharness.simulator.bundle.reader import Bundle
-from simharness.simulator.checks.claims import RULES_HOLD, default_claim, explanation_of, steps_of, suggests_hang
+from simharness.simulator.checks.claims import RULES_HOLD, default_claim, explanation_of, steps_of
 from simharness.simulator.checks.histories.proof import Proof, proof_of
 from simharness.simulator.checks.typo_hint import bounded_kind, recordable_event_kinds, remark
-from simharness.simulator.engine.records import OPERATION
+from simharness.simulator.engine.records import ENGINE_EVENTS, OPERATION
 from simharness.simulator.hosts.external import PROGRAM_FAILED, WORKLOAD_FAILED
 from simharness.simulator.hosts.kind import Kind
-from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.plugins.registry import Kinds, assertion_class
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.checks import Event, Trace
 from simharness.simulator.scenario_files.resolved import read_resolved
@@ -40,16 +37,12 @@ _MAX_STEPS: Final = 12
 _MAX_QUOTE_CHARS: Final = 160
 _EVENT_LINE: Final = "events.ndjson:"
 """The prefix of a reference to an event. A zero-based line number follows."""
-_GUARD_ASSERTIONS: Final = ("stalls_occur", "test_applies")
-"""Assertions that only check that a saved scenario still fits the code. Their Pass is hidden if there are other verdicts."""
 _INDENT: Final = " " * LABEL_WIDTH
 
 # These patterns pick lines from the event log without parsing every line as JSON.
-_PROGRAM_REPORT_EVENT: Final = re.compile(
-    rb'\{"kind":"(Program|Mutation"|%s)' % f"{TEST_BEGAN}|{STATE_COMPARED}".encode()
-)
+_ENGINE_DETAILS: Final = "|".join(kind for kind in ENGINE_EVENTS if kind != "Mutation").encode()
+_HOST_EVENT_OR_MUTATION: Final = re.compile(rb'"event":\{"kind":"(?!(%s)")' % _ENGINE_DETAILS)
 _PROOF_EVENT: Final = re.compile(rb'\{"kind":"(%s)"' % f"{OPERATION}|{WORKLOAD_FAILED}|{PROGRAM_FAILED}".encode())
-_IGNORED_ERROR_EVENT: Final = re.compile(rb'\{"kind":"(%s)"' % "|".join(IGNORED_KINDS).encode())
 _EVENT_KIND: Final = rb'"event":\{"kind":("(?:[^"\\]|\\.)*")'
 
 
@@ -58,14 +51,14 @@ class VerdictDetails(NamedTuple):
 
     quotes: Mapping[str, str] = {}
     """Each cited event as `host kind field=value ...`, keyed by the reference in the evidence."""
-    program_report: Sequence[str] = ()
-    """The tracebacks of failed programs, and where programs were waiting. Empty if all verdicts pass."""
+    error_lines: Sequence[str] = ()
+    """What external hosts say about the failure, such as their tracebacks. Empty if all verdicts pass."""
     typo_hints: Mapping[str, str] = {}
     """A hint for each event kind that may be misspelled, since an upper bound on it would always pass."""
     proofs: Mapping[str, Proof] = {}
     """The proof of each failed history, keyed by the name of its verdict."""
     shown_verdicts: Mapping[str, Verdict] = {}
-    """Each verdict with the evidence to print, keyed by its name. See `unexplained_errors.py`."""
+    """Each verdict with the evidence to print, keyed by its name. See `ErrorReport`."""
 
 
 # Printing
@@ -76,20 +69,25 @@ def print_verdicts(verdicts: Sequence[Verdict], details: VerdictDetails) -> None
     if not verdicts:
         print("no assertion declared: nothing was judged")
         return
-    shown = [verdict for verdict in verdicts if verdict.outcome != "Pass" or verdict.kind not in _GUARD_ASSERTIONS]
+    shown = [verdict for verdict in verdicts if verdict.outcome != "Pass" or not _is_guard(verdict)]
     if not shown:
         shown = list(verdicts)
 
-    # The program report belongs under a failure, not under a Pass that happens to come last.
+    # The errors belong under a failure, not under a Pass that happens to come last.
     failed = [verdict for verdict in shown if verdict.outcome == "Fail"]
     report_after = failed[-1] if failed else shown[-1]
     for verdict in shown:
         _print_verdict(details.shown_verdicts.get(verdict.name, verdict), details)
         if verdict is report_after:
-            for line in details.program_report:
+            for line in details.error_lines:
                 print(f"{_INDENT}{printable(line)}")
     counts = Counter[str](verdict.outcome for verdict in shown)
     print("verdict      " + ", ".join(f"{counts[outcome]} {outcome}" for outcome in _WORST_FIRST if counts[outcome]))
+
+
+def _is_guard(verdict: Verdict) -> bool:
+    assertion = assertion_class(verdict.kind)
+    return assertion is not None and assertion.is_guard
 
 
 def _print_verdict(verdict: Verdict, details: VerdictDetails) -> None:
@@ -153,30 +151,14 @@ def _truncate(text: str) -> str:
 
 def read_details(verdicts: Sequence[Verdict], bundle: Bundle) -> VerdictDetails:
     """Look up what `print_verdicts` shows under the verdicts."""
-    events = _read_program_events(verdicts, bundle)
-    shown = [citing_unexplained(verdict, events) for verdict in verdicts]
-    is_hang = any(suggests_hang(verdict) for verdict in verdicts)
-    report = program_report([(event.host, event.event) for event in events], is_hang=is_hang)
+    shown, error_lines = _read_errors(verdicts, bundle)
     return VerdictDetails(
         quotes=_read_quotes(shown, bundle),
-        program_report=list(without_library_frames(report)),
+        error_lines=without_library_frames(error_lines),
         typo_hints=_find_typo_hints(verdicts, bundle),
         proofs=_read_proofs(verdicts, bundle),
         shown_verdicts={verdict.name: verdict for verdict in shown},
     )
-
-
-def read_ignored_errors(bundle: Bundle) -> list[str]:
-    """Return a line for each distinct program error that did not fail the run."""
-    records = [canonical_json.parse(line) for line in bundle.lines() if _IGNORED_ERROR_EVENT.search(line)]
-    counts = ignored_errors((record["host_id"], record["event"]) for record in records)
-    return [printable(line) for line in ignored_lines(counts)]
-
-
-def read_program_failures(bundle: Bundle) -> list[str]:
-    """Return the distinct signatures of the run's program failures, in order of occurrence."""
-    events = [canonical_json.parse(line)["event"] for line in bundle.lines() if PROGRAM_FAILED.encode() in line]
-    return list(dict.fromkeys(str(event.get("signature")) for event in events if event["kind"] == PROGRAM_FAILED))
 
 
 def _read_proofs(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, Proof]:
@@ -226,13 +208,13 @@ def _quote_event(record: dict[str, Any]) -> str:
     return _truncate(" ".join(words))
 
 
-def _read_program_events(verdicts: Sequence[Verdict], bundle: Bundle) -> list[Event]:
+def _read_errors(verdicts: Sequence[Verdict], bundle: Bundle) -> ErrorReport:
     if all(verdict.outcome == "Pass" for verdict in verdicts):
-        return []
-    events = _read_events(bundle, _PROGRAM_REPORT_EVENT)
-    if not any(event.kind == PROGRAM_FAILED for event in events):
-        return events
-    return mark_explained(Trace(read_resolved(bundle.scenario_text), events))
+        return ErrorReport(verdicts)
+    scenario = read_resolved(bundle.scenario_text)
+    if not REPORT_ERRORS.of_scenario(scenario):  # avoid parsing the events
+        return ErrorReport(verdicts)
+    return error_report(Trace(scenario, _read_events(bundle, _HOST_EVENT_OR_MUTATION)), verdicts, is_brief=True)
 
 
 def _find_typo_hints(verdicts: Sequence[Verdict], bundle: Bundle) -> dict[str, str]:

@@ -102,7 +102,7 @@ def _print_result(result: LiveResult, scenario: Scenario, kinds: Kinds) -> None:
 def _write_page(result: LiveResult, scenario: Scenario, kinds: Kinds) -> str:
     """Write the run's HTML page next to its bundle. Return the path, or why it was not written."""
     from simharness.cli.view_files import write_failure_page  # noqa: PLC0415  # slow to import, and needed only here
-    from simharness.report.story.live_report import read_live_run  # noqa: PLC0415  # as above
+    from simharness.live.live_report import read_live_run  # noqa: PLC0415  # as above
 
     bundle = result.bundle
     command = shlex.join(("simharness", "live", printable(f"{bundle}/scenario.toml")))

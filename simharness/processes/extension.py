@@ -12,6 +12,14 @@ PLUGIN = Plugin(
         "decode_event": "simharness.processes.shared.program_events:untagged",
         "coverage": "simharness.processes.coverage:add_coverage",
         "failure": "simharness.processes.report.failure:refine_failure",
+        "describe_event": "simharness.processes.report.event_roles:describe_event",
+        "report_errors": "simharness.processes.report.unexplained_errors:report_errors",
+        "story": "simharness.processes.report.process_story:choose_story",
         "job_context": "simharness.processes.host.measured_coverage:CoverageOfJobs",
+    },
+    extended_commands={
+        "run": "simharness.processes.commands.run_command",
+        "replay": "simharness.processes.commands.replay_command",
+        "watch": "simharness.processes.commands.watch_command",
     },
 )

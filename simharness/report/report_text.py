@@ -1,9 +1,8 @@
 """Lays out the text report of a failure, either in full or for one screen.
 
 Between its headline and its ending, a report has up to four sections: the evidence (such as a
-traceback), the steps, the faults, and the history of what led to the failure. A trial, which is a run
-of `check_consistency`, has its own `TrialReport` in place of the last three, and opens with its cause.
-For a cluster or a failed history, the sections of `cluster.py` replace the faults. If the steps of a
+traceback), the steps, the faults, and the history of what led to the failure. A plugin's `CustomReport`
+replaces the last three, and opens with its cause. If the history has sections, they replace the faults. If the steps of a
 property do not fit the screen, a list of its faults stands in for them.
 
 Truncating the full report would lose the history, which shows the cause. So the brief report gives
@@ -22,16 +21,12 @@ from simharness.report.story.failure_history import (
     repeats_faults,
     section_lines,
 )
+from simharness.report.story.run_story import story_class
 from simharness.report.story.short_text import COLUMNS, clipped, cut, height, short_tracebacks, without_library_frames
 from simharness.search.example.step import CHECK, TEARDOWN
 from simharness.search.failure_text import brief_ending, describe, explanation
 from simharness.search.failures import Failure
 from simharness.search.session_options import Session
-from simharness.services.consistency.findings.diagnosis import cause_of
-from simharness.services.consistency.findings.trial_failure import TrialFailure
-from simharness.services.consistency.findings.trial_log import TrialLog
-from simharness.services.consistency.findings.trial_report import TrialReport
-from simharness.services.shared.service_table import trial_of
 from simharness.simulator.checks.claims import RULES_HOLD
 from simharness.support.safe_repr import without_controls
 
@@ -48,12 +43,12 @@ def full_report(
 ) -> str:
     """Return the report without a limit on its length. The flags are as in `describe`."""
     cause = []
-    if trial := _trial(failure, history):
-        cause = trial.cause_lines()
-        story = _indented(trial.detail_lines(is_brief=False))
+    if custom := story_class(failure.scenario).custom_report(failure, history):
+        cause = custom.cause_lines()
+        story = _indented(custom.detail_lines(is_brief=False))
     else:
         story = _faults(failure, history, is_brief=False)
-        for section in _cluster_sections(history):
+        for section in _context_sections(history):
             story += _indented(section_lines(section))
         story += _titled(_CAUSES, history_lines(_causes(failure, history)))
     return describe(failure, session, story, cause=cause, has_page=has_page, may_run=may_run)
@@ -64,27 +59,27 @@ def brief_report(failure: Failure, session: Session, history: History | None, *,
     opening = [cut(failure.headline, 3 * COLUMNS)]
     ending = brief_ending(failure, session, has_page=has_page)
     evidence, steps = explanation(failure, session)
-    if trial := _trial(failure, history):
-        details = _indented(trial.detail_lines(is_brief=True))
+    if custom := story_class(failure.scenario).custom_report(failure, history):
+        details = _indented(custom.detail_lines(is_brief=True))
         room = ROWS - height(opening + details + ending)
-        tracebacks = short_tracebacks(evidence, max(room - height(trial.cause_lines(room)), _MIN_SHARE))
-        opening = trial.cause_lines(room - height(tracebacks)) + opening
+        tracebacks = short_tracebacks(evidence, max(room - height(custom.cause_lines(room)), _MIN_SHARE))
+        opening = custom.cause_lines(room - height(tracebacks)) + opening
         body = tracebacks + details
     else:
         room = ROWS - height(opening + ending)
         evidence = without_library_frames(evidence)
-        cluster = _cluster_sections(history)
+        context = _context_sections(history)
         causes = _causes(failure, history)
         share = _largest_share([height(evidence), height(steps), height(_brief_history(causes))], room)
-        if history is not None and history.faults and not cluster and height(steps) > share:
+        if history is not None and history.faults and not context and height(steps) > share:
             # Clipping the steps would hide faults, which take less room as a list.
-            cluster = [Section(_FAULTS_IN_ORDER, history.faults)]
+            context = [Section(_FAULTS_IN_ORDER, history.faults)]
             if not _calls_rules(failure):
                 steps = []
         sections = [evidence, steps, _faults(failure, history, is_brief=True)]
-        if cluster:  # the screen has no room to list the faults twice
+        if context:  # the screen has no room to list the faults twice
             causes = causes._replace(rows=[row for row in causes.rows if row.style != "fault"])
-        body = _fit_sections(sections, cluster, causes, room)
+        body = _fit_sections(sections, context, causes, room)
     return without_controls("\n".join([*opening, *body, *ending]))
 
 
@@ -100,14 +95,14 @@ def _indented(lines: Sequence[str]) -> list[str]:
 
 
 def _fit_sections(
-    sections: Sequence[Sequence[str]], cluster: Sequence[Section], history: History, room: int
+    sections: Sequence[Sequence[str]], context: Sequence[Section], history: History, room: int
 ) -> list[str]:
     """Clip each section to its share of `room` rows, and fill the remaining rows with the history."""
     heights = [height(section) for section in (*sections, _brief_history(history))]
-    heights += [height(section_lines(section, ROWS)) for section in cluster]
+    heights += [height(section_lines(section, ROWS)) for section in context]
     share = _largest_share(heights, room)
     lines = [line for section in sections for line in clipped(section, share)]
-    for section in cluster:
+    for section in context:
         lines += _indented(section_lines(section, share))
     history_room = max(room - height(lines), _MIN_SHARE) - 1  # the title takes one row
     return lines + _brief_history(most_relevant(history, history_room))
@@ -125,25 +120,12 @@ def _brief_history(history: History) -> list[str]:
     return _titled(_CAUSES, history_lines(history, is_brief=True))
 
 
-def _trial(failure: Failure, history: History | None) -> TrialReport | None:
-    """Return the trial's report if the failure is a trial. Without a history, it lists no SQL statements."""
-    if not isinstance(failure, TrialFailure):
-        return None
-    if history is not None and history.trial is not None:
-        return history.trial._replace(cause=failure.cause or history.trial.cause)
-    trial = trial_of(failure.scenario)
-    if trial is None or history is not None:
-        return None
-    log = TrialLog(trial=trial, found=failure.inconsistency)
-    return TrialReport(log, failure.cause or cause_of(log))
-
-
-def _cluster_sections(history: History | None) -> Sequence[Section]:
+def _context_sections(history: History | None) -> Sequence[Section]:
     return () if history is None else history.sections
 
 
 def _faults(failure: Failure, history: History | None, *, is_brief: bool) -> list[str]:
-    # Outside service tests, faults appear among the steps.
+    # Without a test function, faults appear among the steps.
     if history is None or history.sections or failure.scenario.test is None:
         return []
     return _titled("faults:", fault_lines(history, is_brief=is_brief) or ["none"])

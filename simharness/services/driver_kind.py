@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from simharness.processes.shared.interactions import Site
-from simharness.processes.shared.service_events import TEST_PEER, TEST_REJECTED, Rejection
+from simharness.processes.shared.service_events import FAULTS_BEGAN, TEST_PEER, TEST_REJECTED, Rejection
 from simharness.services.faults.fault_blocks import forbidden_faults
 from simharness.services.goals import GOAL_MESSAGES
 from simharness.services.scenario_file.reader import complete_test_peer, read_test
@@ -34,6 +34,7 @@ _REJECTION_NOTES: Final[Mapping[str, str]] = {
     Rejection.OTHER_PEERS: "the system of the test now has other peers than the file: {}",
     Rejection.OTHER_PARAMETERS: "the test function now has other parameters than the file: {}",
 }
+_PERIODS: Final = {FAULTS_BEGAN: "`world.faults` block"}
 
 
 class _ServiceDriverKind(DriverKind):
@@ -42,6 +43,7 @@ class _ServiceDriverKind(DriverKind):
     rejection_event = TEST_REJECTED
     rejection_notes = _REJECTION_NOTES
     goal_messages = GOAL_MESSAGES
+    periods = _PERIODS
 
     peer_config = staticmethod(complete_test_peer)
     read = staticmethod(read_test)

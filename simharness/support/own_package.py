@@ -1,6 +1,6 @@
 """Where the files of this package are, for all code that treats some of them specially.
 
-A stale path raises no error: it just stops matching. So all such paths are in this module, and a test checks that they exist.
+A stale path raises no error: it just stops matching. So a test checks that each such path exists.
 Folders end with a slash, for `str.startswith`. Peers import this module early, so it imports almost nothing.
 """
 
@@ -10,18 +10,9 @@ IMPORT_ROOT = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
 """The entry of `sys.path` that has this package: `site-packages`, or the root of a checkout. It has no final slash."""
 PACKAGE = os.path.join(IMPORT_ROOT, "simharness", "")
 
-PROCESSES = f"{PACKAGE}processes/"
 SYSTEMS = f"{PACKAGE}systems/"
 PYTORCH_PROPERTIES = f"{SYSTEMS}training/pytorch/"
 """It is no system under test, but runs and judges a user's script."""
-TEST_API = (f"{PACKAGE}services/", f"{PACKAGE}pytest_plugin/")
-"""The test runners, and `world`."""
-
-GUEST_SCRIPT = f"{PROCESSES}tracer/shared/guest_script.py"
-COMMAND_SERVER = f"{PROCESSES}tracer/shared/command_server.py"
-GUEST_LISTINGS = f"{PROCESSES}tracer/guest/guest_listings.py"
-HIDDEN_FROM_STALLS = (f"{PROCESSES}guest/object_hashes.py", f"{PROCESSES}tracer/guest/process.py")
-"""Our hooks that run where a real program makes no call, so a stall (an injected delay) must not occur in them."""
 HOST_CALLERS = (
     f"{PACKAGE}simulator/engine/host_runtime.py",
     f"{PACKAGE}simulator/engine/clocks.py",

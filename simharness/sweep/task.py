@@ -13,6 +13,7 @@ build and cache their own target. The task's name decides which class that is:
 The `--bug` and `--option` arguments become `Overrides`, which the target applies to its scenarios.
 """
 
+import inspect
 from collections.abc import Iterator
 from functools import lru_cache
 from os.path import relpath
@@ -110,9 +111,9 @@ def _target(task: Task) -> SweepTarget:
     overrides = Overrides.parse(task.bugs, task.options)
     if SEPARATOR in name or registry.plugin_with("properties", name) is not None:
         test = load_test(name, overrides)
-        if hasattr(test.value, "service_test"):
+        if inspect.isfunction(test.value) and hasattr(test.value, "searchable"):
             rule = (
-                f"{name} is a service test, which only pytest searches. "
+                f"{name} is a test function, which only pytest searches. "
                 f"Run `pytest {_pytest_id(name, test.value)} --sim-examples=N`, and add `--sim-dask=ADDRESS` for a cluster"
             )
             raise UsageError("TARGET", rule)
@@ -128,8 +129,8 @@ def _target(task: Task) -> SweepTarget:
 
 
 def _pytest_id(name: str, test: Any) -> str:
-    """Return the id of a service test for pytest, which takes a file where a sweep also takes a module."""
-    file = relpath(test.service_test.namespace["__file__"])
+    """Return the id of a test function for pytest, which takes a file where a sweep also takes a module."""
+    file = relpath(inspect.unwrap(test).__globals__["__file__"])
     return f"{file}{SEPARATOR}{name.partition(SEPARATOR)[2]}"
 
 

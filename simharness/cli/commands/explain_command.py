@@ -13,7 +13,7 @@ from simharness.cli.progress import ThrottledStatus, show_status
 from simharness.cli.view_files import page_path
 from simharness.report.html.run_page import RunPage
 from simharness.report.story.causes import describe_certainty, describe_failing_seeds, needed_faults, unneeded_faults
-from simharness.report.story.failure_history import History, cluster_lines, history_lines
+from simharness.report.story.failure_history import History, context_lines, history_lines
 from simharness.report.story.run_report import record_run
 from simharness.search.shrink.causes import Explanation, explain
 from simharness.simulator.bundle.files import write_file
@@ -96,6 +96,6 @@ def _print_explanation(explanation: Explanation, proof: Proof | None, history: H
     print(f"certainty    {describe_certainty(explanation)}")
     if proof is not None:
         formatting.print_list("violation", [printable(line) for line in (proof.note, *proof.lines())])
-    formatting.print_list("context", cluster_lines(history))
+    formatting.print_list("context", context_lines(history))
     formatting.print_list("led to it", history_lines(history))
     print(f"view         {page}")

@@ -8,6 +8,7 @@ import argparse
 import keyword
 import os
 import sys
+from collections.abc import Mapping
 from importlib.machinery import PathFinder
 from pathlib import Path
 from typing import Final
@@ -18,30 +19,22 @@ from simharness.support import canonical_json
 from simharness.support.errors import InputError, UsageError
 
 _TEMPLATES: Final = Path(__file__).with_name("new_project")
-_PROTOCOL_FILES: Final = {
-    "pyproject.toml": "pyproject.toml",
-    "store.py": "{name}/store.py",
-    "test_store.py": "tests/test_store.py",
-    "power_cut.toml": "scenarios/power_cut.toml",
-}
-"""Template name to file path in the project."""
-_SERVICE_FILES: Final = {
-    "pyproject.toml": "pyproject.toml",
-    "wallet.py": "{name}/wallet.py",
-    "test_wallet.py": "tests/test_wallet.py",
-    "scenarios.md": "scenarios/README.md",  # pytest needs the directory, and git drops empty ones
+COMMON_FILES: Final = {"pyproject.toml": _TEMPLATES / "pyproject.toml.txt"}
+"""The template of each file that any project has, by the file's path in the project."""
+_PROTOCOL_FILES: Final = COMMON_FILES | {
+    "{name}/store.py": _TEMPLATES / "store.py.txt",
+    "tests/test_store.py": _TEMPLATES / "test_store.py.txt",
+    "scenarios/power_cut.toml": _TEMPLATES / "power_cut.toml.txt",
 }
 _PROJECT_FOLDERS: Final = ("tests", "scenarios")
 
 
-def project_files(name: str, *, is_service: bool = False) -> dict[str, str]:
+def project_files(name: str, templates: Mapping[str, Path] = _PROTOCOL_FILES) -> dict[str, str]:
     """Return the files of a new project: path to content."""
-    layout = _SERVICE_FILES if is_service else _PROTOCOL_FILES
-    files = {}
-    for template, path in layout.items():
-        text = _TEMPLATES.joinpath(f"{template}.txt").read_text("utf-8")
-        files[path.format(name=name)] = text.replace("PROJECT", name)
-    return files
+    return {
+        path.format(name=name): template.read_text("utf-8").replace("PROJECT", name)
+        for path, template in templates.items()
+    }
 
 
 def _is_existing_module(name: str) -> bool:
@@ -61,10 +54,9 @@ def _check_does_not_exist(folder: Path) -> None:
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the arguments of the command."""
     parser.add_argument("name", metavar="NAME", help="name of the new directory and Python package")
-    parser.add_argument("--service", action="store_true", help="create an HTTP service instead of a protocol")
 
 
-def run(args: argparse.Namespace) -> int:
+def run(args: argparse.Namespace, templates: Mapping[str, Path] = _PROTOCOL_FILES) -> int:
     """Create the project. If any file cannot be written, nothing is left behind."""
     folder = Path(args.name)
     name = folder.name
@@ -74,7 +66,7 @@ def run(args: argparse.Namespace) -> int:
     if name in _PROJECT_FOLDERS or _is_existing_module(name):
         rule = f"the project would shadow the existing module {name!r}; choose another name"
         raise UsageError("NAME", rule)
-    files = project_files(name, is_service=args.service)
+    files = project_files(name, templates)
     with write_directory(folder, _check_does_not_exist) as staging:
         for file, content in files.items():
             path = staging / file

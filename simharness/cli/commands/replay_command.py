@@ -10,7 +10,6 @@ from pathlib import Path
 
 from simharness.cli import formatting, progress
 from simharness.cli.exit_codes import FAILED, PASSED
-from simharness.processes.shared.program_events import PROGRAM_STARTED
 from simharness.simulator.bundle.diff import Divergence, bundle_divergence
 from simharness.simulator.bundle.digest import bundle_digest
 from simharness.simulator.bundle.reader import Bundle, open_checked
@@ -29,6 +28,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Replay into a scratch directory; exit 1 if the digests differ, and show the first divergence."""
+    return PASSED if replay(args) is None else FAILED
+
+
+def replay(args: argparse.Namespace) -> Divergence | None:
+    """Replay the bundle and print the result. Return the first divergence, or None if the digests are equal."""
     original = open_checked(args.bundle)
     _check_replayable(original)
     recorded = bundle_digest(original.root)
@@ -42,20 +46,18 @@ def run(args: argparse.Namespace) -> int:
         result = run_to_bundle(loaded, Path(scratch, "bundle"), kinds, drive=progress.finish, limits=UNLIMITED)
         same = result.bundle_digest == recorded
         difference = None if same else bundle_divergence(original, Bundle(result.bundle), context=3)
+    assert same or difference is not None, "digests differ only where some file does"
 
     if args.json:
         divergence = None if difference is None else difference._asdict()
         formatting.print_json(
             {"equal": same, "recorded": recorded, "replayed": result.bundle_digest, "divergence": divergence}
         )
-    elif same:
+    elif difference is None:
         print(f"replayed to the same digest {recorded}")
     else:
-        assert difference is not None, "digests differ only where some file does"
         formatting.print_divergence(difference, "recorded", "replayed")
-        if _differs_at_program_start(difference):
-            print("an executable or its files changed since the recorded run; install the same version")
-    return PASSED if same else FAILED
+    return difference
 
 
 def _check_replayable(bundle: Bundle) -> None:
@@ -67,11 +69,3 @@ def _check_replayable(bundle: Bundle) -> None:
     if termination["reason"] == "aborted":
         rule = "this bundle is partial: its run was aborted; use `simharness run` on its scenario"
         raise InputError(file=manifest_path, field="termination.reason", rule=rule)
-
-
-def _differs_at_program_start(difference: Divergence) -> bool:
-    """Return whether the first differing line is, on both sides, the event that starts a program."""
-    if not (difference.left and difference.right):
-        return False
-    event_kind = f'"{PROGRAM_STARTED}"'
-    return event_kind in difference.left[0] and event_kind in difference.right[0]

@@ -1,14 +1,13 @@
 """`simharness view`: draw a run as an HTML page or an SVG picture.
 
 The target is a scenario file or a bundle (a saved run). In both cases the scenario runs again in
-memory to collect the data for the page. For a bundle, the new run must match the saved events. A
-live run cannot be repeated, so its page is drawn from the bundle alone.
+memory to collect the data for the page. For a bundle, the new run must match the saved events.
 """
 
 import argparse
 import shlex
 import webbrowser
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from simharness.cli import arguments
@@ -16,10 +15,9 @@ from simharness.cli.exit_codes import PASSED
 from simharness.cli.formatting import print_json
 from simharness.cli.view_files import page_path
 from simharness.report.html.run_page import RunPage
-from simharness.report.story.live_report import read_live_run
 from simharness.report.story.run_report import RunReport, record_run
 from simharness.simulator.bundle.files import write_file
-from simharness.simulator.bundle.reader import open_checked
+from simharness.simulator.bundle.reader import Bundle, open_checked
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario_files.loader import load
 from simharness.support.errors import InputError, UsageError
@@ -53,6 +51,11 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Write the page, and print its path."""
+    return view(args, rerun_bundle)
+
+
+def view(args: argparse.Namespace, read_bundle: Callable[[Bundle, Kinds], RunReport]) -> int:
+    """Run the command. `read_bundle` collects the data if the target is a bundle."""
     if args.end is not None and args.end <= (args.start or 0):
         rule = "must be later than 0" if args.start is None else "must be later than --from"
         raise UsageError("--to", rule)
@@ -60,7 +63,11 @@ def run(args: argparse.Namespace) -> int:
     if args.field and out.suffix == ".svg":
         raise UsageError("--field", "needs the .html page")
     kinds = Kinds()
-    run_report = _record_target(args.target, kinds)
+    if Path(args.target).is_dir():
+        run_report = read_bundle(open_checked(args.target), kinds)
+    else:
+        scenario = load(args.target, kinds).scenario
+        run_report, _ = record_run(scenario, kinds, shlex.join(("simharness", "run", args.target)))
     _check_peers(args.peer, run_report)
     if args.start is not None and args.start >= run_report.end_ns:
         raise UsageError("--from", f"must be earlier than the end of the run, {seconds(run_report.end_ns)}")
@@ -86,22 +93,14 @@ def _check_peers(peers: Sequence[str], run_report: RunReport) -> None:
             raise UsageError("--peer", rule)
 
 
-def _record_target(target: str, kinds: Kinds) -> RunReport:
-    """Run a scenario file, or the scenario of a bundle.
+def rerun_bundle(bundle: Bundle, kinds: Kinds) -> RunReport:
+    """Run the scenario of a bundle.
 
     Raises:
         InputError: If the bundle is partial, or its scenario now produces different events.
     """
-    if not Path(target).is_dir():
-        scenario = load(target, kinds).scenario
-        run_report, _ = record_run(scenario, kinds, shlex.join(("simharness", "run", target)))
-        return run_report
-
-    bundle = open_checked(target)
     target = str(bundle.root)
     scenario = load(bundle.root / "scenario.toml", kinds).scenario
-    if bundle.manifest["termination"].get("source") == "live":
-        return read_live_run(bundle, scenario, shlex.join(("simharness", "live", f"{target}/scenario.toml")))
     replay_command = shlex.join(("simharness", "replay", target))
     run_report, digest = record_run(scenario, kinds, replay_command)
     if digest == bundle.manifest["events_ndjson_sha256"]:

@@ -43,6 +43,7 @@ from simharness.support.file_digests import digest_of_version, file_digest
 from simharness.support.run_context.machine_inputs import RealFile, note_inputs
 
 FORBIDDEN_TARGETS: Final = ("/proc/", "/sys/", "/dev/")
+_COMMAND_SERVER: Final = f"{own_package.PACKAGE}processes/tracer/shared/command_server.py"
 _MAX_NAME_BYTES: Final = 255
 _MAX_PATH_BYTES: Final = 1_024
 _ENVIRONMENT: Final = {
@@ -220,7 +221,7 @@ def command_server(port: int, commands: Mapping[str, Sequence[str]], env: Mappin
     # The server itself does not get `env`, whose PYTHONPATH could shadow the standard library.
     settings = json.dumps({"port": port, "commands": commands, "env": env})
     return Sidecar(
-        command=(this_python(), "-S", "-B", own_package.COMMAND_SERVER),
+        command=(this_python(), "-S", "-B", _COMMAND_SERVER),
         env={**installation_variables(), **_ENVIRONMENT, SETTINGS_VARIABLE: settings},
     )
 

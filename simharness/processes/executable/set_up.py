@@ -40,6 +40,7 @@ from simharness.support.file_digests import file_digest
 from simharness.support.run_context.progress import LongStep
 from simharness.support.safe_repr import printable
 
+_PROCESSES: Final = f"{own_package.PACKAGE}processes/"
 _START_NS: Final = -3_600 * 1_000_000_000
 """Setup begins an hour before the run, so that the timestamps it writes are in the past."""
 _LIMIT_NS: Final = -120 * 1_000_000_000
@@ -161,7 +162,7 @@ def _title(command: Sequence[str]) -> str:
 @cache
 def _simulator_digest() -> str:
     """Return a digest of our code that runs processes, because another version may produce a different disk."""
-    return digest_of([file_digest(str(path)) for path in sorted(Path(own_package.PROCESSES).rglob("*.py"))])
+    return digest_of([file_digest(str(path)) for path in sorted(Path(_PROCESSES).rglob("*.py"))])
 
 
 def _run_command(name: str, boot: Boot, result: Path, progress: LongStep) -> tuple[Inputs, int]:

@@ -20,6 +20,8 @@ class StallsOccur(SafetyAssertion, frozen=True, kw_only=True, tag="stalls_occur"
     It never fails. It is Inconclusive if the code has changed so that a stall is missed, because the run then tests no race.
     """
 
+    is_guard = True
+
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
         return _StallsOccurChecker(scenario)

@@ -10,7 +10,7 @@ calls `add_deadlock`, which looks for two kinds of deadlock:
 
 We learn what a waiter is waiting for from the function names and local variables on its stack.
 A stale name would silently hide deadlocks, so the names of our own functions are kept in constants
-that `tests/support/test_own_package.py` checks. Other names belong to the standard library.
+that `tests/processes/test_own_names.py` checks. Other names belong to the standard library.
 
 For a thread blocked in `future.result()`, for example, `waiter.calls` has the key "Future.result",
 and `waiter.local("Future.result")` is that call's `self`. `local` returns None if the call is absent.

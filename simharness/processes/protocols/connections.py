@@ -1,7 +1,7 @@
 """Describe the recorded packets of a run, for reports and diagrams.
 
-The engine records each packet as a `Message`. `read_packets` gives every message a `Reading`: a line
-of text, and the requests that the packet completes. It works in three steps:
+The engine records each packet as a `Message`. `read_packets` gives every message a `PacketReading`: a
+line of text, and the requests that the packet completes. It works in three steps:
 
 1. Group TCP segments into connections, and reassemble the byte stream of each direction.
 2. Parse the streams into *frames* (application messages). For a known protocol, the frames come as
@@ -17,12 +17,15 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from simharness.processes.net.names import ADDRESS_LENGTH
 from simharness.processes.net.segments import ACK, FIN, PSH, RST, SYN, Segment, unwrap
 from simharness.processes.net.segments import decode as decode_packet
 from simharness.processes.net.stream import ETHERNET_DATA
 from simharness.processes.protocols.exchange import Exchange
 from simharness.processes.protocols.marked_wire import MarkedWire
+from simharness.processes.protocols.packet_reading import PacketReading, Request, reading_of
 from simharness.processes.protocols.payloads import (
     DECODERS,
     Decoder,
@@ -34,7 +37,7 @@ from simharness.processes.protocols.payloads import (
 from simharness.processes.protocols.registry import PROTOCOLS, protocol_of
 from simharness.processes.shared.interactions import RequestEffect
 from simharness.processes.shared.statement_origins import StatementOrigin
-from simharness.simulator.engine.call_trace import Message, Reading, Request
+from simharness.simulator.engine.call_trace import Message
 
 _FLAG_TEXTS: Final = {RST: "resets the connection", SYN: "opens the connection", FIN: "closes the connection"}
 
@@ -156,7 +159,8 @@ class _Stream:
         for message, start, end, is_retransmission in self._segments:
             assert message.reading is not None
             text, is_minor = self._describe(start, end)
-            message.reading = message.reading._replace(
+            message.reading = replace(
+                message.reading,
                 text=f"again: {text}" if is_retransmission else text,
                 is_minor=is_minor and not is_retransmission and not message.lost,
             )
@@ -333,8 +337,9 @@ def _number_transactions(connections: Mapping[_Connection, list[Exchange]]) -> d
 
 
 def _add_requests(message: Message, requests: Sequence[Request]) -> None:
-    assert message.reading is not None
-    message.reading = message.reading._replace(requests=(*(message.reading.requests or ()), *requests))
+    reading = reading_of(message)
+    assert reading is not None
+    message.reading = replace(reading, requests=(*(reading.requests or ()), *requests))
 
 
 def _connections(messages: Iterable[Message], custom_decoders: Mapping[str, Decoder]) -> list[_Connection]:
@@ -347,11 +352,11 @@ def _connections(messages: Iterable[Message], custom_decoders: Mapping[str, Deco
         if not isinstance(packet, Segment):
             custom_decoder = custom_decoders.get(message.source)
             decoders = (custom_decoder, *DECODERS) if custom_decoder else DECODERS
-            message.reading = Reading(*ends, describe_payload(packet.data, decoders))
+            message.reading = PacketReading(*ends, describe_payload(packet.data, decoders))
             continue
         text = next((text for flag, text in _FLAG_TEXTS.items() if packet.flags & flag), "acknowledges")
         is_reset = bool(packet.flags & RST)
-        message.reading = Reading(*ends, text, is_minor=not is_reset, is_reset=is_reset)
+        message.reading = PacketReading(*ends, text, is_minor=not is_reset, is_reset=is_reset)
         is_opening = packet.flags & (SYN | ACK) == SYN
         # A retransmitted SYN has the same sequence number. A different number means that the port was reused.
         if is_opening and (ends not in current or current[ends].sent.start != packet.sequence + 1):
@@ -360,6 +365,6 @@ def _connections(messages: Iterable[Message], custom_decoders: Mapping[str, Deco
             current[ends] = connections[-1]
         if connection := current.get(ends) or current.get((ends[1], ends[0])):
             is_closing = bool(packet.flags & (FIN | RST))
-            message.reading = message.reading._replace(connection=connection.number, is_closing=is_closing)
+            message.reading = replace(message.reading, connection=connection.number, is_closing=is_closing)
             connection.add(message, packet, is_from_client=ends in current)
     return connections

@@ -3,7 +3,7 @@
 A machine that loses power sends no FIN, and a partition can drop a FIN. The surviving end then waits
 until it times out, or forever. No error or message reveals this, so the failure history points it out.
 
-The input is the run's TCP packets. A packet's `Reading` has the number of its connection (0 for a
+The input is the run's TCP packets. A packet's reading has the number of its connection (0 for a
 datagram), and `is_closing` for a FIN or a reset. A connection is half-open at a peer if:
 
 1. the remote end has closed the connection or crashed,
@@ -15,9 +15,16 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from simharness.processes.report.requests import abbreviated, without_columns
+from simharness.processes.protocols.packet_reading import (
+    PacketReading,
+    Request,
+    reading_of,
+    requests_of,
+    without_columns,
+)
+from simharness.processes.report.requests import abbreviated
 from simharness.report.story.run_report import RunReport
-from simharness.simulator.engine.call_trace import Message, Reading, Request, requests_of
+from simharness.simulator.engine.call_trace import Message
 
 _IDLE: Final = "still holds it open"
 
@@ -44,7 +51,7 @@ class _Crash(NamedTuple):
 
 class _Packet(NamedTuple):
     message: Message
-    reading: Reading
+    reading: PacketReading
 
 
 def half_open_connections(run: RunReport, failed_ns: int) -> list[HalfOpen]:
@@ -54,9 +61,10 @@ def half_open_connections(run: RunReport, failed_ns: int) -> list[HalfOpen]:
     """
     connections: dict[int, list[_Packet]] = {}
     for message in run.messages:
+        reading = reading_of(message)
         # A peer that gives up at the time of the failure has waited until then.
-        if message.reading is not None and message.reading.connection and message.sent_at_ns < failed_ns:
-            connections.setdefault(message.reading.connection, []).append(_Packet(message, message.reading))
+        if reading is not None and reading.connection and message.sent_at_ns < failed_ns:
+            connections.setdefault(reading.connection, []).append(_Packet(message, reading))
     crashes = list(_crashes_before(run, failed_ns))
     findings: Counter[_Finding] = Counter()
     for packets in connections.values():

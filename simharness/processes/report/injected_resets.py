@@ -2,6 +2,9 @@
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
+from simharness.processes.protocols.packet_reading import reading_of
 from simharness.processes.shared.program_events import PROGRAM_SOCKET_FAULT
 from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.scenario.checks import Trace
@@ -17,16 +20,16 @@ def mark_injected_resets(messages: Sequence[Message], trace: Trace) -> None:
     }
     reset_times_ns: dict[int, int] = {}  # by connection
     for message in messages:
-        reading = message.reading
+        reading = reading_of(message)
         if reading and reading.is_reset and (message.sent_at_ns, message.source, reading.target) in hits:
             reset_times_ns[reading.connection] = message.sent_at_ns
-            message.reading = reading._replace(text="injected reset")
+            message.reading = replace(reading, text="injected reset")
 
     for message in messages:
-        reading = message.reading
+        reading = reading_of(message)
         if reading and reading.requests and reading.connection in reset_times_ns:
             requests = []
             for request in reading.requests:
                 closed_ns, _ = request.closed or (None, "")
                 requests.append(request._replace(is_reset_injected=closed_ns == reset_times_ns[reading.connection]))
-            message.reading = reading._replace(requests=tuple(requests))
+            message.reading = replace(reading, requests=tuple(requests))

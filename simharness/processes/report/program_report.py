@@ -3,7 +3,7 @@
 A program is a peer that runs real code in its own process. It records events such as
 `ProgramFailed` and `ProgramStalled` (an injected delay); `program_events.py` defines them.
 `program_report` turns these events into report lines, with one helper per section. The other
-public functions classify and count events, so that all reports hide and count the same events.
+public functions count events, so that all reports count the same events.
 
 A *service test* runs its test function in the peer `TEST_PEER`, and each service in another peer.
 Events are JSON objects, and the mere presence of some fields carries meaning. In `ProgramFailed`:
@@ -26,9 +26,6 @@ from typing import Any, Final
 from simharness.processes.shared.program_events import (
     DIRECTORY_ADVICE,
     NO_RETURN,
-    PROGRAM_GOAL,
-    PROGRAM_PRINTED,
-    PROGRAM_REFUSAL_REPEATED,
     PROGRAM_STALLED,
     PROGRAM_STARTED,
     PROGRAM_WAITING,
@@ -44,7 +41,6 @@ from simharness.processes.shared.service_events import (
     STATE_COMPARED,
     TEST_BEGAN,
     TEST_PEER,
-    is_test_event,
 )
 from simharness.simulator.hosts.external import IS_WORKLOAD_VERDICT, PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
 from simharness.simulator.scenario.mutations import PeerKill, ProcessExit
@@ -95,17 +91,6 @@ def failure_title(event: Mapping[str, Any]) -> str:
     if line.endswith(":"):  # the message continues on the next line, as in gRPC errors
         line = " ".join([line, *rest.strip().splitlines()[:1]])
     return line.removeprefix("AssertionError: ") if line.startswith("AssertionError: assert ") else line
-
-
-def is_routine(event: Mapping[str, Any]) -> bool:
-    """Return whether an event is part of normal operation, such as output or the start of a program."""
-    if event["kind"] == "ProgramLogged":
-        return event.get("level") not in ("WARNING", "ERROR", "CRITICAL")
-    kind = event["kind"]
-    if kind == PROGRAM_ERROR_TOLERATED:  # the row of its request shows why the test has retried
-        return event.get("excuse") == Excuse.RETRIED
-    routine_kinds = (PROGRAM_PRINTED, PROGRAM_STARTED, "ProgramEnded", PROGRAM_WAITING, PROGRAM_REFUSAL_REPEATED)
-    return kind in routine_kinds or kind == PROGRAM_GOAL or is_test_event(kind)
 
 
 def is_from_test_function(event: Mapping[str, Any]) -> bool:

@@ -2,7 +2,7 @@
 
 `requests.py` groups the requests into transactions, and `relevance.py` ranks the groups. This module
 turns each ranked item into a candidate, whose rows are shown either completely or not at all. It then
-takes the best candidates that fit into `_MAX_ROWS`. `history_builder.py` adds faults and evidence.
+takes the best candidates that fit into `_MAX_ROWS`. `run_story.py` adds faults and evidence.
 
 For example, two transactions that race give three candidates: the pair, and each transaction alone.
 Rows are identified by `HistoryRow.order`, so a request is listed once however many of its candidates
@@ -17,15 +17,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final, NamedTuple
 
-from simharness.processes.report.program_report import is_routine
+from simharness.processes.protocols.packet_reading import Request
 from simharness.processes.report.relevance import Ranked, Relevance, rank_requests
 from simharness.processes.report.requests import MIN_REPEATS, Group, abbreviated, describe_origin, groups_of
-from simharness.processes.shared.program_events import FAULT_EFFECTS
 from simharness.processes.shared.service_events import TEST_BEGAN
+from simharness.report.story.event_meaning import Role, meaning_of
 from simharness.report.story.failure_history import HistoryRow
 from simharness.report.story.record_text import describe_event
 from simharness.report.story.timeline import Timeline, distance_ns
-from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.scenario.checks import Event
 from simharness.support.units import seconds
 
@@ -146,8 +145,7 @@ def _event_rows(timeline: Timeline, cited: Sequence[Event], start_ns: int, end_n
     """Yield the warnings, errors and custom events of programs, with repetitions merged."""
     equal_events: dict[tuple[str, str], list[Event]] = {}
     for event in timeline.events:
-        is_listed_elsewhere = event.kind in FAULT_EFFECTS or event in cited
-        if start_ns <= event.at_ns <= end_ns and not is_listed_elsewhere and not is_routine(event.event):
+        if start_ns <= event.at_ns <= end_ns and event not in cited and meaning_of(event.event).role is Role.ORDINARY:
             first_line, _, _ = describe_event(event).partition("\n")
             equal_events.setdefault((str(event.host), abbreviated(first_line)), []).append(event)
     for (peer, text), events in equal_events.items():

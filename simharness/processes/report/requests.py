@@ -22,8 +22,8 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
+from simharness.processes.protocols.packet_reading import Request, without_columns
 from simharness.processes.shared.interactions import RequestEffect
-from simharness.simulator.engine.call_trace import Request
 from simharness.support.units import NS_PER_MS, seconds
 
 _LATE_NS: Final = 500 * NS_PER_MS
@@ -32,7 +32,6 @@ MIN_REPEATS: Final = 3
 """This many equal rows are merged. Two stay separate, because the duplicate may be the bug."""
 _QUEUED: Final = "QUEUED"
 """The reply of Redis to a command between `MULTI` and `EXEC`."""
-_COLUMNS: Final = re.compile(r"\bSELECT (?:(?!SELECT )[\w.\",() ]){30,}? FROM ")
 _TIME: Final = re.compile(r"\b1\d{9}(?:\d{3}){0,3}(?:\.\d+)?\b|\d\d:\d\d:\d\d(?:\.\d+)?")
 """A Unix time in seconds or a smaller unit, or a time of day."""
 _LONG_ID: Final = re.compile(r"(?<![0-9a-f])(?:[0-9a-f]{8}(?:-[0-9a-f]{4}){4}[0-9a-f]{8}|(?=\d*[a-f])[0-9a-f]{24,})")
@@ -97,11 +96,6 @@ class Group(NamedTuple):
             if self.is_one_read and self.end_ns is not None:
                 shortened = shortened._replace(transaction=0)  # the number would link it to no other row
             yield (request,), abbreviated(describe_request(shortened)) + suffix
-
-
-def without_columns(text: str) -> str:
-    """Replace a query's long column list with `...`. The reply names the columns anyway."""
-    return _COLUMNS.sub("SELECT ... FROM ", text)
 
 
 def abbreviated(text: str) -> str:

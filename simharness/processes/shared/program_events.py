@@ -156,15 +156,6 @@ PROGRAM_WRITE_REFUSED: Final = "ProgramWriteRefused"
 """A file change failed, as it would for an unprivileged Linux user. The event holds `path` and `error`."""
 PROGRAM_FILES_UNSEEN: Final = "ProgramFilesUnseen"
 """Faults cannot target the program's file changes, because the real machine cannot observe them."""
-FAULT_EFFECTS: Final = (
-    PROGRAM_SOCKET_FAULT,
-    PROGRAM_STALLED,
-    PROGRAM_SYNC_DELAYED,
-    PROGRAM_DATA_LOST,
-    PROGRAM_CHILD_KILLED,
-    "FileCorrupted",
-)
-"""The events that report the effect of a fault."""
 
 NO_RETURN: Final = "no return"
 """The signature of a test function that hangs."""
@@ -252,9 +243,6 @@ def program_output(event: Mapping[str, Any]) -> str | None:  # noqa: C901, PLR09
         case {"kind": "ProgramDataLost", "losses": list(losses), "more": more}:
             remainder = f"; and {more} more" if more else ""
             return f"(after the power cut, {'; '.join(map(str, losses))}{remainder})"
-        case {"kind": "FileCorrupted", "file": file, "offset": offset, "truncates": truncates}:
-            damage = f"is truncated to {offset} bytes" if truncates else f"has a flipped bit in byte {offset}"
-            return f"(disk corruption: {file!r} {damage})"
         case {"kind": "ProgramWriteRefused", "path": path, "error": error}:
             return f"(cannot change {path}: {error})"
         case {"kind": "ProgramFilesUnseen"}:

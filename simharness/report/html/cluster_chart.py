@@ -1,4 +1,4 @@
-"""Lays out the timeline of the run page: a lane for each member, with its leadership, faults and operations.
+"""Lays out the timeline of the run page: a lane for each member, with its roles, faults and operations.
 
 An operation is drawn in the lane of the member that it asked, or else in the lane of its client. A lane has
 as many rows as it needs to keep bars and their labels apart.
@@ -8,10 +8,9 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from simharness.report.html.charts import RIGHT_MARGIN, Bar, BarChart, TimeAxis, text_if_it_fits, text_width
-from simharness.report.story.cluster import leaderships, members_of
-from simharness.report.story.fault_spans import faults_of
-from simharness.report.story.history_builder import peer_names
+from simharness.report.story.fault_spans import FaultSpan
 from simharness.report.story.run_report import RunReport
+from simharness.report.story.run_story import Period, Story, peer_names
 from simharness.report.story.short_text import cut
 from simharness.simulator.checks.histories.proof import RecordedOperation, recorded_operations
 from simharness.support.units import seconds
@@ -21,8 +20,8 @@ _FILLS: Final = {
     "refused": "#e8915b",
     "unknown": "#ffe9a8",
     "fault": "#cbd2d9",
-    "leader": "#a9d8b8",
 }
+_ROLE_FILL: Final = "#a9d8b8"
 _OUTLINE: Final = {"stroke": "#52606d", "stroke-width": "0.5"}
 _PROOF_OUTLINE: Final = {"stroke": "#c0001a", "stroke-width": "2"}
 _FAULT_SHADE: Final = {"fill": "#52606d", "fill-opacity": "0.12", "pointer-events": "none"}
@@ -48,23 +47,24 @@ class _Span(NamedTuple):
     start_ns: int
     end_ns: int
     kind: str
-    """A key of `_FILLS`."""
+    """A key of `_FILLS`, or a role."""
     text: str
     title: str
     is_proof: bool = False
 
 
-def cluster_chart(run: RunReport, start_ns: int, end_ns: int, *, width: int) -> BarChart | None:
+def cluster_chart(story: Story, start_ns: int, end_ns: int, *, width: int) -> BarChart | None:
     """Return the timeline between two times, or None if the run has neither members nor operations.
 
     Raises:
         ValueError: If the events of the operations are malformed.
     """
-    members = members_of(run)
+    run = story.run
+    members = story.roles()
     operations = _operation_spans(run)
     if not members and not operations:
         return None
-    spans = [*_leader_spans(run), *_fault_spans(run), *operations]
+    spans = [*_role_spans(members), *_fault_spans(story.timeline.faults), *operations]
     peers = [peer.id for peer in run.trace.scenario.peers]
     used_lanes = dict.fromkeys([*members, *(span.lane for span in spans)])
     lanes = dict.fromkeys([*(peer for peer in peers if peer in used_lanes), *used_lanes])
@@ -84,6 +84,7 @@ def cluster_chart(run: RunReport, start_ns: int, end_ns: int, *, width: int) -> 
                 lane.add(span, needs_label=span.is_proof or (span.kind == "fault" and labels_faults))
         bars += lane.finish()
         top = lane.bottom
+    fills = _FILLS | {span.kind: _fill(span) for span in spans}
     return BarChart(
         description=f"Timeline of {', '.join(lanes)}",
         axis=axis,
@@ -92,13 +93,13 @@ def cluster_chart(run: RunReport, start_ns: int, end_ns: int, *, width: int) -> 
         padding=_PADDING,
         labels=names,
         bars=bars,
-        legend=[(kind, fill) for kind, fill in _FILLS.items() if any(span.kind == kind for span in spans)],
+        legend=[(kind, fill) for kind, fill in fills.items() if any(span.kind == kind for span in spans)],
         has_marks=any(span.is_proof for span in spans),
     )
 
 
 class _Lane:
-    """The bars of one lane. Add the leadership, the faults and the operations in this order, then call `finish`."""
+    """The bars of one lane. Add the roles, the faults and the operations in this order, then call `finish`."""
 
     def __init__(self, axis: TimeAxis, top: int) -> None:
         self._axis = axis
@@ -138,7 +139,7 @@ class _Lane:
 
     def _take_row(self, span: _Span, left: int, right: int) -> int:
         """Return the first row that is free from `left` on, and has bars of the same group."""
-        group = span.kind if span.kind in ("leader", "fault") else "operation"
+        group = "operation" if span.kind in ("ok", "refused", "unknown") else span.kind
         if span.is_proof:
             group = "proof"
         for index, (row_group, free_from) in enumerate(self._rows):
@@ -158,24 +159,28 @@ class _Lane:
         return [*shades, line, *distinct.values()]
 
 
+def _fill(span: _Span) -> str:
+    return _FILLS.get(span.kind, _ROLE_FILL)
+
+
 def _paint(span: _Span) -> Mapping[str, str]:
-    paint = {"fill": _FILLS[span.kind], **(_PROOF_OUTLINE if span.is_proof else _OUTLINE)}
+    paint = {"fill": _fill(span), **(_PROOF_OUTLINE if span.is_proof else _OUTLINE)}
     if span.kind == "unknown":
         paint["stroke-dasharray"] = "4 3"
     return paint
 
 
-def _leader_spans(run: RunReport) -> list[_Span]:
-    spans = []
-    for member, start_ns, end_ns in leaderships(run):
-        title = f"{member}: last seen as the leader from {seconds(start_ns)} to {seconds(end_ns)}"
-        spans.append(_Span(member, start_ns, end_ns, "leader", "leader", title))
-    return spans
+def _role_spans(roles: Mapping[str, Sequence[Period]]) -> list[_Span]:
+    return [
+        _Span(member, period.start_ns, period.end_ns, period.role, period.role, period.description)
+        for member, periods in roles.items()
+        for period in periods
+    ]
 
 
-def _fault_spans(run: RunReport) -> list[_Span]:
+def _fault_spans(faults: Sequence[FaultSpan]) -> list[_Span]:
     spans = []
-    for fault in faults_of(run.trace, run.end_ns):
+    for fault in faults:
         title = f"{fault.label}, {seconds(fault.start_ns)} to {seconds(fault.end_ns)}"
         lanes = fault.targets or ("network",)
         spans += [_Span(lane, fault.start_ns, fault.end_ns, "fault", fault.label, title) for lane in lanes]

@@ -17,7 +17,6 @@ from itertools import pairwise
 from textwrap import shorten
 from typing import Final, NamedTuple
 
-from simharness.processes.report.requests import without_columns
 from simharness.report.html.charts import RIGHT_MARGIN, Palette, TimeAxis
 from simharness.report.html.templating import render
 from simharness.report.story.fault_spans import FaultSpan
@@ -417,7 +416,7 @@ def _arrows(layout: LaneLayout, window: TimeWindow, axis: TimeAxis, labels: _Lab
 def _arrow_text(message: Message, *, shows_tag: bool) -> str:
     text = tag_of(message) if shows_tag else ""
     if message.reading is not None:
-        text = shorten(without_columns(message.reading.text), _MAX_READING_CHARS, placeholder="…")
+        text = shorten(message.reading.label, _MAX_READING_CHARS, placeholder="…")
     if message.lost:
         text = f"{text} lost: {message.lost.replace('_', ' ')}".strip()
     return text

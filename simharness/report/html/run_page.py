@@ -1,7 +1,7 @@
 """Builds the HTML page of a run, for `simharness view` and for the folder of a failure.
 
 This module gathers the parts and passes them to `templates/run.html`: the list of what led to the
-failure (`story/history_builder.py`), the sequence diagram or "picture" (`lanes.py`), bar charts of
+failure (`story/run_story.py`), the sequence diagram or "picture" (`lanes.py`), bar charts of
 host states (`charts.py`), and the timeline of operations and faults (`cluster_chart.py`).
 """
 
@@ -9,22 +9,18 @@ from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import Final
 
-from simharness.processes.report.requests import describe_origin, describe_request
 from simharness.report.html.charts import BarChart, Palette, TimeAxis, state_chart
 from simharness.report.html.cluster_chart import cluster_chart
 from simharness.report.html.lanes import window_picture, zoomable_picture
 from simharness.report.html.templating import render
 from simharness.report.story import causes
 from simharness.report.story.failure_history import History
-from simharness.report.story.fault_spans import faults_of
-from simharness.report.story.history_builder import LISTED_INFLUENCES, failure_history, peer_names
 from simharness.report.story.record_text import describe_event, is_command
 from simharness.report.story.run_report import RunReport
+from simharness.report.story.run_story import LISTED_INFLUENCES, Story, peer_names, story_class
 from simharness.report.story.states import SampledStates, StateSpan, beliefs_of, sample_states, states_of
 from simharness.report.story.timeline import Timeline, TimeWindow
 from simharness.search.shrink.causes import REDRAWN_RUNS, Explanation, causes_of
-from simharness.services.consistency.findings.trial_report import trial_report
-from simharness.simulator.engine.call_trace import requests_of
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.support.errors import UsageError
 from simharness.support.units import seconds
@@ -33,9 +29,7 @@ _WIDTH: Final = 1_050
 _SVG_FILE_WIDTH: Final = 900
 _PIXELS_PER_MESSAGE: Final = 16
 _MAX_OPENING_MESSAGES: Final = 500
-_TRIAL_MARGIN_NS: Final = 20_000_000
 _MAX_FIELDS: Final = 6
-_MAX_REQUESTS: Final = 2_000
 
 
 class RunPage:
@@ -47,7 +41,7 @@ class RunPage:
         start_ns: The start of the time span that is shown first. By default, it is chosen automatically.
         end_ns: The end of that span.
         only: If not empty, show only the messages and events of these peers.
-        segments: Whether to show TCP segments without a whole message.
+        segments: Whether to show minor messages, such as TCP segments without a whole message.
     """
 
     def __init__(
@@ -63,8 +57,8 @@ class RunPage:
         self._run = run
         self._kinds = kinds
         self._has_chosen_span = start_ns is not None or end_ns is not None
-        self._timeline = Timeline(run, only, segments=segments)
-        self._window = self._timeline.around(start_ns, end_ns)
+        self._story = story_class(run.trace.scenario)(run, only, segments=segments)
+        self._window = self._story.timeline.around(start_ns, end_ns)
         self._samples = sample_states(run, kinds, self._window.start_ns, self._window.end_ns)
 
     def html(self, fields: Sequence[str] = (), explanation: Explanation | None = None) -> str:
@@ -78,9 +72,9 @@ class RunPage:
             UsageError: If one of the `fields` never changes, or does not exist.
         """
         states = states_of(self._run, self._kinds, self._samples)
-        span = None if self._has_chosen_span else _default_span(self._timeline)
+        span = None if self._has_chosen_span else self._story.opening_span()
         return render_page(
-            self._timeline, self._window, self._samples, states, self.history, fields, explanation, span=span
+            self._story, self._window, self._samples, states, self.history, fields, explanation, span=span
         )
 
     def svg(self) -> str:
@@ -93,27 +87,12 @@ class RunPage:
     def history(self) -> History:
         """The list "What led to it". It is empty if nothing has failed."""
         failure = self._run.first_failure
-        return History() if failure is None else failure_history(self._timeline, self._samples, failure)
+        return History() if failure is None else self._story.history(self._samples, failure)
 
 
 def history_of(run: RunReport, kinds: KindRegistry) -> History:
     """Return only `RunPage.history`. If nothing has failed, the run is not repeated."""
     return History() if run.first_failure is None else RunPage(run, kinds).history
-
-
-def _default_span(timeline: Timeline) -> tuple[int, int] | None:
-    """Return the span of a proof or of a consistency check's requests, or else from the first fault to the failure."""
-    failure = timeline.run.first_failure
-    if failure is not None and failure.proof is not None and failure.proof.operations:
-        instants_ns = failure.proof.instants_ns
-        margin_ns = (instants_ns[-1] - instants_ns[0]) // 4 + 1
-        return max(0, instants_ns[0] - margin_ns), min(instants_ns[-1] + margin_ns, timeline.run.end_ns)
-    trial = trial_report(timeline.run)
-    if trial is None or not trial.steps:
-        return timeline.fault_to_failure()
-    start_ns = trial.steps[0].at_ns - _TRIAL_MARGIN_NS
-    end_ns = min(trial.steps[-1].at_ns + _TRIAL_MARGIN_NS, timeline.run.end_ns)
-    return start_ns, end_ns
 
 
 def _opening_part(timeline: Timeline, window: TimeWindow, span: tuple[int, int] | None) -> tuple[TimeWindow, int]:
@@ -131,7 +110,7 @@ def _opening_part(timeline: Timeline, window: TimeWindow, span: tuple[int, int] 
 
 
 def render_page(
-    timeline: Timeline,
+    story: Story,
     window: TimeWindow,
     samples: SampledStates,
     states: Mapping[str, Sequence[StateSpan]],
@@ -142,7 +121,8 @@ def render_page(
     span: tuple[int, int] | None = None,
 ) -> str:
     """Render the page. It opens on `span` if given, or else on `window`. `states` colour the peers' lanes."""
-    run = timeline.run
+    run = story.run
+    timeline = story.timeline
     palette = Palette()
     opening, width = _opening_part(timeline, window, span)
     # The picture chooses its colours first, and the charts reuse them.
@@ -157,26 +137,23 @@ def render_page(
     whole_chart = None
     operations_error = ""
     try:
-        opening_chart = cluster_chart(run, *(span or (window.start_ns, window.end_ns)), width=_WIDTH)
-        whole_chart = cluster_chart(run, 0, run.end_ns, width=_WIDTH)
+        opening_chart = cluster_chart(story, *(span or (window.start_ns, window.end_ns)), width=_WIDTH)
+        whole_chart = cluster_chart(story, 0, run.end_ns, width=_WIDTH)
     except ValueError as error:
         operations_error = str(error)
     curve_axis = None  # for the curve that shows when the failure became certain
     if explanation is not None:
         curve_axis = TimeAxis(0, max(explanation.failure.at_ns, 1), left=60, right=_WIDTH - 30)
+    template = story.page_template()
     return render(
-        "run.html",
+        template.name,
         run=run,
-        summary=_summarise(run),
+        summary=_summarise(timeline),
         peer_names=peer_names(run.trace.scenario),
         has_causes=any(causes_of(run.trace.scenario)),
         explanation=explanation,
         curve_axis=curve_axis,
         history=history,
-        requests=requests_of(run.messages),
-        max_requests=_MAX_REQUESTS,
-        describe_origin=describe_origin,
-        describe_request=describe_request,
         influence_count=len(timeline.influences),
         picture=picture,
         opening_span=span,
@@ -192,16 +169,18 @@ def render_page(
         causes=causes,
         describe_event=describe_event,
         seconds=seconds,
+        **template.values,
     )
 
 
-def _summarise(run: RunReport) -> str:
+def _summarise(timeline: Timeline) -> str:
     """Return the run in one line."""
+    run = timeline.run
     scenario = run.trace.scenario
     counts = {
         "peer": len(scenario.peers),
         "message": len(run.messages),
-        "fault": len(faults_of(run.trace, run.end_ns)),
+        "fault": len(timeline.faults),
         "command": sum(is_command(event) and event.event.get("type") == "invoke" for event in run.trace.events),
         "failed check": len(run.failures),
     }

@@ -10,9 +10,10 @@ from typing import Final
 
 import msgspec
 
-from simharness.processes.shared.service_events import FAULTS_BEGAN
 from simharness.report.story.fault_spans import fault_label
 from simharness.search.shrink.causes import REDRAWN_RUNS, SEEDS, Cause, Explanation, Needed
+from simharness.simulator.plugins.driver_kind import driver_kind
+from simharness.simulator.plugins.registry import driver_plugin
 from simharness.simulator.scenario.mutations import Triggered, mutation_of
 from simharness.support.units import seconds
 
@@ -74,8 +75,8 @@ def _time_text(cause: Cause) -> str:
         return ""
     if isinstance(cause, Triggered):
         trigger = cause.after
-        if trigger.event == FAULTS_BEGAN:
-            return f", {seconds(trigger.delay_ns)} into `world.faults` block {trigger.nth}"
+        if driver_plugin() and (period := driver_kind().periods.get(trigger.event)):
+            return f", {seconds(trigger.delay_ns)} into {period} {trigger.nth}"
         of_peers = f" of {', '.join(trigger.peers)}" if trigger.peers else ""
         return f", {seconds(trigger.delay_ns)} after {trigger.counted} {trigger.nth}{of_peers}"
     return f", at {seconds(cause.at_ns)}"

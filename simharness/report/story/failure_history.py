@@ -1,6 +1,6 @@
 """The "What led to it" list of a failure report, and its layout for a terminal.
 
-`history_builder.py` chooses the rows. Each row is printed in three columns: time, place and text.
+`run_story.py` chooses the rows. Each row is printed in three columns: time, place and text.
 The brief layout is for the report that must fit one screen. It is narrower than the full layout,
 and allows two lines per row. The origin of a request follows its text, in the brief layout only if
 it fits into those two lines.
@@ -9,10 +9,9 @@ it fits into those two lines.
 from collections.abc import Sequence
 from itertools import takewhile
 from textwrap import wrap
-from typing import Final, Literal, NamedTuple
+from typing import Final, Literal, NamedTuple, Protocol
 
 from simharness.report.story.short_text import COLUMNS, cut, height
-from simharness.services.consistency.findings.trial_report import TrialReport
 from simharness.support.safe_repr import printable
 from simharness.support.units import seconds
 
@@ -45,13 +44,26 @@ class HistoryRow(NamedTuple):
 
 
 class Section(NamedTuple):
-    """Rows about one subject, such as the changes of leader."""
+    """Rows about one subject, such as the faults."""
 
     title: str
     rows: Sequence[HistoryRow]
     """In chronological order."""
     is_sample: bool = False
     """Whether the title says that rows are missing. A brief report gives each such row one line."""
+
+
+class CustomReport(Protocol):
+    """A plugin's own report of a failure. It replaces the steps, the faults and the history of a text report."""
+
+    def cause_lines(self, room: int | None = None) -> list[str]:
+        """Return the opening of the report, in full or for about `room` rows of the screen."""
+
+    def detail_lines(self, *, is_brief: bool) -> list[str]:
+        """Return the lines that follow the evidence. The caller indents them."""
+
+    def lines(self, room: int | None = None) -> list[str]:
+        """Return both parts, in full or for about `room` rows of the screen."""
 
 
 class History(NamedTuple):
@@ -61,10 +73,10 @@ class History(NamedTuple):
     """In chronological order."""
     left_out: int = 0
     """How many requests, messages, events and faults up to the failure have no row."""
-    trial: TrialReport | None = None
-    """Replaces the rows if the run belongs to `check_consistency`, which has its own report."""
+    custom: CustomReport | None = None
+    """Replaces the rows."""
     sections: Sequence[Section] = ()
-    """For a cluster or a failed history: the faults, the leaders and the log lines. They precede the rows."""
+    """The context of a failed history, such as its faults. They precede the rows."""
     faults: Sequence[HistoryRow] = ()
     """Every fault up to the failure, in chronological order. `rows` has only the nearest ones."""
 
@@ -76,8 +88,8 @@ class History(NamedTuple):
 
 def history_lines(history: History, *, is_brief: bool = False) -> list[str]:
     """Return the rows for a terminal, and how many are left out."""
-    if history.trial:
-        return history.trial.lines()
+    if history.custom:
+        return history.custom.lines()
     note = [f"({history.note} See the run page.)"] if history.left_out else []
     return _format_rows(history.rows, is_brief=is_brief) + note
 
@@ -114,7 +126,7 @@ def _section_lines(section: Section, rows: Sequence[HistoryRow], *, is_brief: bo
     return lines
 
 
-def cluster_lines(history: History) -> list[str]:
+def context_lines(history: History) -> list[str]:
     """Return all sections in full."""
     return [line for section in history.sections for line in section_lines(section)]
 

@@ -13,19 +13,10 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.processes.shared.program_events import PROCESS_KINDS
-from simharness.processes.shared.service_events import TEST_PEER
+from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.scenario.checks import Trace
 from simharness.simulator.scenario.fault_ends import ends
-from simharness.simulator.scenario.mutations import (
-    GiveCommand,
-    Mutation,
-    PeerKill,
-    PeerResurrect,
-    ProcessExit,
-    ProcessSignal,
-    Restart,
-)
+from simharness.simulator.scenario.mutations import GiveCommand, Mutation, Restart
 from simharness.support.units import seconds
 
 _FAULT_LABELS: Final = {
@@ -35,7 +26,6 @@ _FAULT_LABELS: Final = {
     "peer_pause": "paused",
     "peer_slow": "slow",
 }
-_SIGKILL: Final = 9
 _MAX_NAMES: Final = 4
 
 
@@ -50,11 +40,14 @@ class FaultSpan(NamedTuple):
     """The peers that it hits most: its `peer`, the smaller side of a cut, or the common ends of its links."""
     is_instant: bool = False
     """Whether the fault has no duration, like a connection reset."""
+    mutation: Mutation | None = None
+    """The mutation that has begun it."""
 
 
 def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
     """Return the faults of a run. A fault that no mutation ends lasts until the end of the run."""
     applied = trace.applied_mutations()
+    test_peer = None if trace.scenario.test is None else driver_kind().peer
     faults = []
     for index, mutation in enumerate(applied):
         duration_ns = getattr(mutation, "duration_ns", None)
@@ -72,51 +65,20 @@ def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
             fault_end_ns = mutation.at_ns + duration_ns
         fields = msgspec.to_builtins(mutation)
         fault_end_ns = min(fault_end_ns, end_ns)
-        span = FaultSpan(
-            fault_label(fields), fields.get("peer"), mutation.at_ns, fault_end_ns, _targets(fields), is_instant
-        )
-        if isinstance(mutation, ProcessSignal):
-            span = _extend_to_exit(span, applied, trace, end_ns)
-        faults.append(span)
+        targets = _targets(fields, test_peer)
+        peer = fields.get("peer")
+        faults.append(FaultSpan(fault_label(fields), peer, mutation.at_ns, fault_end_ns, targets, is_instant, mutation))
     return faults
 
 
-def _targets(mutation: Mapping[str, Any]) -> tuple[str, ...]:
+def _targets(mutation: Mapping[str, Any], test_peer: str | None) -> tuple[str, ...]:
     if "peer" in mutation:
         return (mutation["peer"],)
     if "peers_a" in mutation:
         return tuple(min(mutation["peers_a"], mutation["peers_b"], key=len))
     links = [(link["from"], link["to"]) for link in mutation.get("links", ())]
-    link_ends = dict.fromkeys(peer for link in links for peer in link if peer != TEST_PEER)
+    link_ends = dict.fromkeys(peer for link in links for peer in link if peer != test_peer)
     return tuple([peer for peer in link_ends if all(peer in link for link in links)])
-
-
-def _extend_to_exit(signal: FaultSpan, applied: Sequence[Mutation], trace: Trace, end_ns: int) -> FaultSpan:
-    """Extend the span of a stop signal until the program exits, because the restart waits for the exit.
-
-    The label also says if the program never exited, or had to be killed.
-    """
-    if not any(peer.id == signal.peer and peer.kind in PROCESS_KINDS for peer in trace.scenario.peers):
-        return signal
-
-    started_ns = 0  # the peer's last boot before the signal
-    exit_signals: dict[int, int | None] = {}  # by the time of the exit
-    for mutation in applied:
-        if isinstance(mutation, PeerKill) and mutation.peer == signal.peer:
-            exit_signals[mutation.at_ns] = None
-        elif isinstance(mutation, PeerResurrect) and mutation.peer == signal.peer and mutation.at_ns <= signal.start_ns:
-            started_ns = max(started_ns, mutation.at_ns)
-    for event in trace.of_kind("ProgramEnded"):
-        if event.host == signal.peer:
-            exit_signals[event.at_ns] = event.event.get("signal")
-
-    exit_ns = min((at_ns for at_ns in exit_signals if at_ns > started_ns), default=None)
-    if exit_ns is None:
-        return signal._replace(label=f"{signal.label}, no exit", end_ns=end_ns)
-    label = signal.label
-    if exit_ns > signal.start_ns and exit_signals[exit_ns] == _SIGKILL:
-        label += ", then SIGKILL"
-    return signal._replace(label=label, end_ns=max(signal.end_ns, exit_ns))
 
 
 def fault_label(mutation: Mapping[str, Any]) -> str:
@@ -136,9 +98,6 @@ def fault_label(mutation: Mapping[str, Any]) -> str:
         links = [f"{link['from']} to {link['to']}" for link in mutation["links"]]
         return f"{label}: {_list_names(links)}"
     return f"{label}: {mutation['relay']}" if "relay" in mutation else label
-
-
-CRASH_LABELS: Final = (fault_label({"kind": ProcessExit.kind}), fault_label({"kind": PeerKill.kind}))
 
 
 def _list_names(names: Sequence[str]) -> str:

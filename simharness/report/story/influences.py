@@ -13,12 +13,11 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from simharness.processes.report.program_report import is_routine
-from simharness.processes.shared.service_events import is_test_event
+from simharness.report.story.event_meaning import Role, meaning_of
 from simharness.report.story.fault_spans import faults_of
-from simharness.report.story.record_text import content_of, describe_event, ends_of, tag_of
+from simharness.report.story.record_text import content_of, describe_event, ends_of, request_count, tag_of
 from simharness.report.story.run_report import MESSAGE_EVENTS, RunReport, calls_before
-from simharness.simulator.engine.call_trace import Message, requests_of
+from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.scenario.checks import Event
 
 _WORD: Final = re.compile(r"\b[A-Za-z_]+\b")
@@ -49,7 +48,7 @@ class Influence(NamedTuple):
 def rank_influences(run: RunReport, messages: Sequence[Message], events: Sequence[Event]) -> list[Influence]:
     """Return the records in the causal past of the first failure, the most important first.
 
-    The evidence comes first, then requests that write or fail, the message on whose arrival the last evidence
+    The evidence comes first, then significant messages, the message on whose arrival the last evidence
     was recorded, rare events, and a few records with a decreasing number. Ties keep the order of `_interleave_latest_first`.
     """
     members = [peer.id for peer in run.trace.scenario.peers]
@@ -59,12 +58,12 @@ def rank_influences(run: RunReport, messages: Sequence[Message], events: Sequenc
     first_fault_ns = min((fault.start_ns for fault in faults_of(run.trace, run.end_ns)), default=0)
     rare = _rare_events([influence for influence in influences if influence.record not in cited], first_fault_ns)
     failing_calls = {run.call_of[event.number] for event in cited[-1:] if event.number in run.call_of}
-    has_requests = bool(requests_of(messages))
+    has_requests = any(map(request_count, messages))
 
     def sort_key(influence: Influence) -> tuple[bool, ...]:  # False sorts first
         return (
             influence.record not in cited,
-            not _changes_or_fails(influence.record),
+            not _is_significant(influence.record),
             has_requests and _is_routine(influence.record),  # routine output mostly repeats the requests
             not (isinstance(influence.record, Message) and influence.record.received_by in failing_calls),
             influence not in rare,
@@ -114,13 +113,12 @@ def _latest_first(influences: Iterable[Influence]) -> list[Influence]:
     return sorted(influences, key=lambda influence: -influence.at_ns)
 
 
-def _changes_or_fails(record: Event | Message) -> bool:
-    requests = () if isinstance(record, Event) else requests_of([record])
-    return any(request.effect.can_write or request.has_failed for request in requests)
+def _is_significant(record: Event | Message) -> bool:
+    return isinstance(record, Message) and record.reading is not None and record.reading.is_significant
 
 
 def _is_routine(record: Event | Message) -> bool:
-    return isinstance(record, Event) and is_routine(record.event)
+    return isinstance(record, Event) and meaning_of(record.event).role is Role.ROUTINE
 
 
 def _rare_events(ranked: Sequence[Influence], first_fault_ns: int) -> list[Influence]:
@@ -149,7 +147,7 @@ def _causal_past(run: RunReport, messages: Sequence[Message], events: Sequence[E
     calls = calls_before(run)
     yield from (message for message in messages if message.received_by in calls)
     for event in events:
-        if event.kind in MESSAGE_EVENTS or is_test_event(event.kind):
+        if event.kind in MESSAGE_EVENTS or meaning_of(event.event).role is Role.BOOKKEEPING:
             continue
         if run.call_of.get(event.number) in calls:
             yield event

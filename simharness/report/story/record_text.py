@@ -10,8 +10,7 @@ the first has the type `invoke`, and the second holds the answer.
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from simharness.processes.report.program_report import failure_title
-from simharness.processes.shared.program_events import program_output
+from simharness.report.story.event_meaning import meaning_of
 from simharness.simulator.engine.call_trace import UNDECODABLE, Message, decoded_content
 from simharness.simulator.engine.records import COMMAND_ID, OPERATION
 from simharness.simulator.scenario.checks import Event
@@ -34,6 +33,11 @@ def ends_of(message: Message) -> tuple[str, str]:
     return message.source, message.target
 
 
+def request_count(message: Message) -> int | None:
+    """Return how many requests a message completes. None for a *plain* message, which reports list as it is."""
+    return None if message.reading is None else message.reading.request_count
+
+
 def content_of(message: Message, peers: Sequence[str]) -> str:
     """Describe the content of a message, using its codec's description if there is one."""
     if message.reading is not None:
@@ -52,7 +56,7 @@ def is_command(event: Event) -> bool:
 
 
 def describe_event(event: Event) -> str:
-    """Return the output of a program, a command, an answer, or the kind and fields of another event."""
+    """Return a command, an answer, the text of an event, or else its kind and fields."""
     if is_command(event):
         fields = event.event
         if fields.get("type") == "invoke":
@@ -60,8 +64,8 @@ def describe_event(event: Event) -> str:
             return limit_length(f"{fields.get('call')}({', '.join(given)}), {fields['id']}")
         result = "" if fields.get("result") is None else f" {fields['result']!r}"
         return limit_length(f"{fields.get('type')}{result}, {fields['id']}")
-    output = failure_title(event.event) or program_output(event.event)
-    return f"{event.kind} {details(event.event)}" if output is None else limit_length(output)
+    text = meaning_of(event.event).text
+    return f"{event.kind} {details(event.event)}" if text is None else limit_length(text)
 
 
 def details(event: Mapping[str, Any]) -> str:

@@ -1,7 +1,7 @@
 """Collects what happened in a run, as the input for all reports.
 
-`record_run` builds a `RunReport` by simulating a scenario with tracing switched on. `live_report.py`
-builds one from the bundle (output directory) of a real-time run. The reports use these terms:
+`record_run` builds a `RunReport` by simulating a scenario with tracing switched on.
+The reports use these terms:
 
 - A call is one invocation of a host, such as for a message or a timer. Its number is its index in
   `RunReport.calls`.
@@ -12,11 +12,8 @@ builds one from the bundle (output directory) of a real-time run. The reports us
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from simharness.processes.report.injected_resets import mark_injected_resets
-from simharness.processes.report.program_report import failure_title, program_report
-from simharness.processes.report.unexplained_errors import citing_unexplained, mark_explained
-from simharness.processes.shared.service_events import CHECK_BEGAN
-from simharness.report.story.record_text import is_command, limit_length
+from simharness.report.story.error_report import error_report
+from simharness.report.story.record_text import describe_event, is_command
 from simharness.simulator.checks.claims import claim_of, explanation_of, forbids_program_failures, steps_of
 from simharness.simulator.checks.histories.proof import Proof, proof_of
 from simharness.simulator.engine.call_trace import (
@@ -27,6 +24,7 @@ from simharness.simulator.engine.call_trace import (
 )
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
 from simharness.simulator.engine.records import OPERATION
+from simharness.simulator.hosts.external import PROGRAM_FAILED
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.run import simulate
 from simharness.simulator.scenario.assertions import Evidence, MissedUpdate, Verdict
@@ -56,7 +54,7 @@ class FailedCheck(NamedTuple):
     steps: Sequence[tuple[int, str]] = ()
     """The time and the code of each step, if a rule or an invariant has failed."""
     report: Sequence[str] = ()
-    """Further lines about a failed program, or from an assertion that provides its own explanation."""
+    """Further lines about a failed external host, or from an assertion that provides its own explanation."""
     is_explained: bool = False
     """Whether `claim` and `report` make the fields of the evidence redundant."""
     proof: Proof | None = None
@@ -110,7 +108,7 @@ def record_run(
 ) -> tuple[RunReport, str]:
     """Run a scenario; return what happened, and the digest of its events.
 
-    With `cites_first_error`, a program's first error heads the report even if a fault explains it.
+    With `cites_first_error`, the first error of an external host heads the report even if a fault explains it.
 
     Raises:
         InputError: If a kind is not known.
@@ -127,15 +125,12 @@ def record_run(
         if is_command(event) and event.host is not None and (event.host, event.at_ns) in last_calls:
             call_of.setdefault(event.number, last_calls[event.host, event.at_ns])
     trace = Trace(run.scenario, run.events)
-    marked = list(run.events) if cites_first_error else mark_explained(trace)
-    fails = [citing_unexplained(verdict, marked) for verdict in run.verdicts if verdict.outcome == "Fail"]
-    failures = [failed_check(verdict, marked) for verdict in fails]
+    failures = failed_checks(trace, run.verdicts, cites_first_error=cites_first_error)
     end_ns = run.termination.at_ns
     if run.abort is not None:
         is_overload = run.abort.rule in _OVERLOAD_RULES
         failures.insert(0, FailedCheck("aborted", str(run.abort), end_ns, (), is_overload=is_overload))
     messages = read_messages(calls.messages, scenario)
-    mark_injected_resets(messages, trace)
     return RunReport(trace, calls.calls, messages, call_of, failures, end_ns, replay), run.digest
 
 
@@ -155,7 +150,14 @@ def calls_before(run: RunReport) -> set[int]:
     return calls
 
 
-def failed_check(verdict: Verdict, events: Sequence[Event]) -> FailedCheck:
+def failed_checks(trace: Trace, verdicts: Sequence[Verdict], *, cites_first_error: bool = False) -> list[FailedCheck]:
+    """Convert the failing verdicts of a run. `cites_first_error` is as in `record_run`."""
+    errors = error_report(trace, verdicts, is_brief=False, cites_first_error=cites_first_error)
+    fails = [verdict for verdict in errors.verdicts if verdict.outcome == "Fail"]
+    return [_failed_check(verdict, trace.events, errors.lines) for verdict in fails]
+
+
+def _failed_check(verdict: Verdict, events: Sequence[Event], error_lines: Sequence[str]) -> FailedCheck:
     """Convert a failing verdict, using the most specific description that is available."""
     steps = steps_of(verdict)
     at_ns = verdict.failed_at_ns
@@ -174,11 +176,8 @@ def failed_check(verdict: Verdict, events: Sequence[Event]) -> FailedCheck:
         return failed._replace(claim=lines[0], note="", report=lines[1:], is_explained=True)
     if proof := proof_of(verdict, events):
         return failed._replace(claim=proof.note, report=proof.lines(), proof=proof)
-    if forbids_program_failures(verdict.parameters) and evidence and (title := failure_title(evidence[0].event)):
-        # The threads of a consistency check are idle at the end, so the brief report is enough.
-        is_trial = any(event.kind == CHECK_BEGAN for event in events)
-        report = program_report(((event.host, event.event) for event in events), is_brief=is_trial)
-        return failed._replace(claim=f"{evidence[0].host} fails: {limit_length(title)}", report=report)
+    if forbids_program_failures(verdict.parameters) and evidence and evidence[0].kind == PROGRAM_FAILED:
+        return failed._replace(claim=f"{evidence[0].host} fails: {describe_event(evidence[0])}", report=error_lines)
     return failed
 
 

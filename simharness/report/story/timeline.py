@@ -9,13 +9,12 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from simharness.processes.report.program_report import is_cut_off
-from simharness.processes.shared.interactions import INTERACTION
-from simharness.report.story.fault_spans import FaultSpan, faults_of
+from simharness.report.story.event_meaning import Role, meaning_of
+from simharness.report.story.fault_spans import FaultSpan
 from simharness.report.story.influences import rank_influences
-from simharness.report.story.record_text import is_command
+from simharness.report.story.record_text import is_command, request_count
 from simharness.report.story.run_report import RunReport
-from simharness.simulator.engine.call_trace import Message, requests_of
+from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.engine.records import ENGINE_EVENTS
 from simharness.simulator.scenario.checks import Event
 from simharness.support.units import NS_PER_MS
@@ -40,7 +39,7 @@ def distance_ns(at_ns: int, start_ns: int, end_ns: int) -> int:
 def _is_drawn(event: Event) -> bool:
     if event.host is None or event.kind in ENGINE_EVENTS:
         return False
-    return event.kind != INTERACTION and not is_cut_off(event.event)
+    return meaning_of(event.event).role is not Role.HIDDEN
 
 
 def _is_minor(message: Message) -> bool:
@@ -78,11 +77,14 @@ class Timeline:
 
     Args:
         run: The run.
+        faults: Its faults.
         only: If not empty, keep only the messages and events of these peers.
         segments: Whether to keep minor messages, such as TCP segments without data.
     """
 
-    def __init__(self, run: RunReport, only: Sequence[str] = (), *, segments: bool = False) -> None:
+    def __init__(
+        self, run: RunReport, faults: Sequence[FaultSpan], only: Sequence[str] = (), *, segments: bool = False
+    ) -> None:
         self.run = run
         self.only = only
         self.messages = [message for message in run.messages if segments or not _is_minor(message)]
@@ -95,7 +97,7 @@ class Timeline:
         # These lists are parallel to `messages` and `events`, for binary search.
         self._send_times = [message.sent_at_ns for message in self.messages]
         self._event_times = [event.at_ns for event in self.events]
-        self.faults = faults_of(run.trace, run.end_ns)
+        self.faults = faults
         self.influences = rank_influences(run, self.messages, self.events)
         """The records that can have influenced the first failure, the most important first."""
         self._ranks = {_record_key(influence.record): rank for rank, influence in enumerate(self.influences)}
@@ -186,8 +188,8 @@ class Timeline:
             first = bisect_right(times, end_ns) - _WINDOW_MESSAGES
         elif failure is None:
             first = 0
-        elif requests_of(self.messages):
-            # By the time a service test fails, it is often just polling. Show the first fault instead.
+        elif any(map(request_count, self.messages)):
+            # By the time a run with requests fails, its clients are often just polling. Show the first fault instead.
             fault_times = [fault.start_ns for fault in self.faults]
             return self._burst(min([failure.at_ns or self.run.end_ns, *fault_times]))
         else:

@@ -21,6 +21,8 @@ class Applies(SafetyAssertion, frozen=True, kw_only=True, tag="test_applies"):
     It never fails. It is Inconclusive if the code no longer records such an event, or if the function skips or fails `assume`.
     """
 
+    is_guard = True
+
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
         return _AppliesChecker(scenario)

@@ -9,13 +9,11 @@ index in `CallTrace.calls`. Messages stay encoded until they are shown, in one o
 """
 
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.processes.shared.interactions import RequestEffect, SqlDialect
-from simharness.processes.shared.statement_origins import StatementOrigin
 from simharness.simulator.hosts.host import Wire
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.scenario.scenario import Scenario
@@ -34,59 +32,8 @@ class HostCall(NamedTuple):
     """Its causal predecessors: the call that sent its message or set its timer, and the host's previous call."""
 
 
-class Request(NamedTuple):
-    """A request in a protocol that we can parse, such as HTTP, together with its outcome.
-
-    Arrival times are taken from TCP acknowledgements.
-    """
-
-    client: str
-    """The sender. For an AMQP delivery, the sender is the broker."""
-    server: str
-    sent_at_ns: int
-    text: str
-    effect: RequestEffect
-    reply: str = ""
-    """Empty if the server sent no reply."""
-    is_error: bool = False
-    transaction: int = 0
-    """Transactions are numbered from 1 within a run. 0 outside a transaction."""
-    arrived_at_ns: int | None = None
-    replied_at_ns: int | None = None
-    """When the reply arrived or, if no reply is expected, when the request arrived."""
-    closed: tuple[int, str] | None = None
-    """When the connection was first closed or reset, and by which side."""
-    is_reset_injected: bool = False
-    """Whether a fault has closed the connection, and not the program on that side."""
-    touches: tuple[str, ...] = ()
-    """The tables, rows, keys or paths that the request reads or writes."""
-    keeps_locks: bool = False
-    """Whether the request leaves an SQL transaction open."""
-    connection: int = 0
-    """See `Reading.connection`."""
-    client_port: int | None = None
-    """The client's TCP port. None for a statement of SQLite."""
-    origin: StatementOrigin | None = None
-    """The code that has sent the request, if that is known."""
-    dialect: SqlDialect | None = None
-    """None if the request is not SQL."""
-
-    @property
-    def end_ns(self) -> int | None:
-        """When the reply arrived or, failing that, the connection closed. None if neither happened."""
-        if self.replied_at_ns is None and self.closed:
-            closed_at_ns, _ = self.closed
-            return closed_at_ns
-        return self.replied_at_ns
-
-    @property
-    def has_failed(self) -> bool:
-        """Whether the reply is an error or never arrived."""
-        return self.is_error or self.replied_at_ns is None
-
-
-class Reading(NamedTuple):
-    """What a message means in the context of the other messages on its connection."""
+class Reading(msgspec.Struct, frozen=True):
+    """What a message means in the context of the other messages on its connection. A codec may use a subclass."""
 
     source: str
     """The sending end of the connection, such as `a:55328`."""
@@ -94,16 +41,21 @@ class Reading(NamedTuple):
     text: str
     is_minor: bool = False
     """Whether diagrams omit the message, because it is empty, an incomplete fragment or a routine request."""
-    requests: tuple[Request, ...] | None = None
-    """The requests that the message completes, or the failed connection attempt that it begins.
 
-    None if the protocol is unknown.
-    """
-    connection: int = 0
-    """TCP connections are numbered from 1 within a run. 0 for a datagram."""
-    is_closing: bool = False
-    """Whether the message closes or resets its connection."""
-    is_reset: bool = False
+    @property
+    def label(self) -> str:
+        """The text for a diagram, which has little room."""
+        return self.text
+
+    @property
+    def request_count(self) -> int | None:
+        """How many requests the message completes, if reports list the requests of its protocol in place of its messages."""
+        return None
+
+    @property
+    def is_significant(self) -> bool:
+        """Whether the message is more likely than others to explain a failure, for example because it writes data."""
+        return False
 
 
 class Message(msgspec.Struct, gc=False):
@@ -165,15 +117,6 @@ def read_messages(messages: Sequence[Message], scenario: Scenario) -> Sequence[M
                 if message.reading is None:
                     message.reading = Reading(message.source, message.target, error)
     return messages
-
-
-def requests_of(messages: Iterable[Message]) -> list[Request]:
-    """Return the requests in these messages, in the order in which they were sent."""
-    requests: list[Request] = []
-    for message in messages:
-        if message.reading and message.reading.requests:
-            requests.extend(message.reading.requests)
-    return requests
 
 
 def decoded_content(message: Message, peers: Sequence[str]) -> Any:

@@ -57,6 +57,8 @@ class DriverKind(ABC):
     """The note of the Inconclusive verdict for each `cause`. `{}` stands for the `reason`."""
     goal_messages: Mapping[str, str]
     """The message for each kind of goal that only driven runs have; see `search/coverage/vacuity.py`."""
+    periods: Mapping[str, str]
+    """For each event that begins a period of the test, what reports call that period."""
 
     @abstractmethod
     def peer_config(

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Literal, NamedTuple
 
-HookName = Literal["decode_event", "describe_event", "coverage", "failure", "history", "job_context", "run_command"]
+HookName = Literal["decode_event", "describe_event", "coverage", "failure", "job_context", "report_errors", "story"]
 """The hooks of the core; see `hooks.py`."""
 
 
@@ -19,6 +19,9 @@ class Subcommand(NamedTuple):
             `parser` is an `argparse.ArgumentParser`.
         summary: One line for `--help`.
         exit_codes: The meaning of the exit codes, for `--help`.
+        purpose: The heading under which `--help` lists it.
+        runs_project_code: Whether it honours pytest's `pythonpath`. Leave it off if the command may run in an untrusted
+            directory, whose configuration must not decide what the command imports.
 
     Example:
         >>> dump = sim.extension.Subcommand("kv.dump", "print the keys in a bundle")
@@ -28,6 +31,8 @@ class Subcommand(NamedTuple):
     module: str
     summary: str
     exit_codes: str = "0 done, 2 bad input"
+    purpose: str = "commands of installed systems"
+    runs_project_code: bool = False
 
 
 class Option(NamedTuple):
@@ -66,6 +71,7 @@ class Plugin(NamedTuple):
         commands: `simharness` subcommands by name.
         hooks: Functions by the name of a hook. Hooks serve the plugins that ship with simharness, and may change in any release.
         driver: The `DriverKind` that defines the table `[test]`. It is internal too.
+        extended_commands: For a command of the core, the module that extends it and runs in its place. It is internal too.
 
     Example:
         >>> SYSTEM = sim.extension.Plugin(
@@ -85,3 +91,4 @@ class Plugin(NamedTuple):
     commands: Mapping[str, Subcommand] = MappingProxyType({})
     hooks: Mapping[HookName, str] = MappingProxyType({})
     driver: str | None = None
+    extended_commands: Mapping[str, str] = MappingProxyType({})

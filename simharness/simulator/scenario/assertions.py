@@ -43,6 +43,11 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
 
     Reports show it instead of records.
     """
+    is_guard: ClassVar[bool] = False
+    """Whether it only checks that a saved scenario still fits the code. Its Pass is hidden if there are other verdicts.
+
+    :meta private:
+    """
 
     def checker(self, scenario: Any) -> Any:
         """Return a new `Checker` for one run of the `Scenario`.

@@ -7,8 +7,8 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 
+from simharness.processes.protocols.packet_reading import Request
 from simharness.processes.shared.statement_origins import CodeLine
-from simharness.simulator.engine.call_trace import Request
 
 
 def stack_of(request: Request) -> Sequence[CodeLine]:

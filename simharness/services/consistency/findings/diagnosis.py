@@ -6,12 +6,13 @@ the plain cases. Any other trial gets a title that only says what is wrong.
 
 from typing import Final
 
+from simharness.processes.protocols.packet_reading import requests_of
 from simharness.search.failures import Failure
 from simharness.services.consistency.findings.anomalies import find_pattern
 from simharness.services.consistency.findings.steps import steps_of
 from simharness.services.consistency.findings.trial_cause import Cause, Rank, best_steps
 from simharness.services.consistency.findings.trial_log import TrialLog, read_trial, table_name
-from simharness.simulator.engine.call_trace import CallTrace, read_messages, requests_of
+from simharness.simulator.engine.call_trace import CallTrace, read_messages
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.run import simulate
 from simharness.support.errors import OperationalError

@@ -13,10 +13,10 @@ from itertools import combinations, permutations
 from string import ascii_uppercase
 from typing import Final
 
+from simharness.processes.protocols.packet_reading import Request
 from simharness.services.consistency.findings.transactions import Connection, Transaction, connection_of
 from simharness.services.consistency.formats import Inconsistency
 from simharness.services.shared.service_table import ConsistencyTrial
-from simharness.simulator.engine.call_trace import Request
 
 HTTP_REQUEST: Final = re.compile(r"[A-Z]+ /[^ ?]*")
 """Matches the method and the path at the start of a call's text."""

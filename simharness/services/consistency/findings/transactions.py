@@ -6,8 +6,8 @@ Each `Request` here is the record of one call (see `trial_log.py`). Sequences mu
 from collections.abc import Sequence
 from enum import Enum, auto
 
+from simharness.processes.protocols.packet_reading import Request
 from simharness.processes.shared.interactions import RequestEffect
-from simharness.simulator.engine.call_trace import Request
 
 Transaction = Sequence[Request]
 """The statements of one transaction, or a single call outside of any."""

@@ -1,4 +1,4 @@
-"""Explains a failed trial of a consistency check, for the terminal and for `templates/trial.html`.
+"""Explains a failed trial of a consistency check, for the terminal and for `trial_story.html`.
 
 A report has two parts. The *cause* is a title and the conflicting statements. The *details* are the requests, the table
 of what differs and the usual fix. A full report ends with all steps of the trial.
@@ -13,19 +13,15 @@ from textwrap import wrap
 from typing import Final, NamedTuple
 
 from simharness.processes.report.requests import abbreviated
-from simharness.report.story.run_report import RunReport
 from simharness.report.story.short_text import COLUMNS, cut, height
-from simharness.services.consistency.findings.diagnosis import cause_of
 from simharness.services.consistency.findings.difference_table import (
     Table,
     brief_table_lines,
     difference_table,
     table_lines,
 )
-from simharness.services.consistency.findings.steps import steps_of
 from simharness.services.consistency.findings.trial_cause import Cause, Rank, TrialStep, best_steps
-from simharness.services.consistency.findings.trial_log import TrialLog, read_trial
-from simharness.simulator.engine.call_trace import requests_of
+from simharness.services.consistency.findings.trial_log import TrialLog
 from simharness.support.safe_repr import printable
 
 _INDENT: Final = "  "
@@ -163,11 +159,3 @@ def _differing_assignment(text: str, columns: Sequence[str]) -> re.Match[str] | 
         return None
     assignments = _ASSIGNMENT.finditer(text.partition(" WHERE ")[0])
     return next((found for found in assignments if found["column"] in columns), None)
-
-
-def trial_report(run: RunReport) -> TrialReport | None:
-    """Return the report of a run; None if no trial has begun in it."""
-    log = read_trial(run.trace, requests_of(run.messages))
-    if log is None:
-        return None
-    return TrialReport(log, cause_of(log), steps_of(log))

@@ -12,7 +12,7 @@ import argparse
 import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -39,8 +39,10 @@ from simharness.systems.swim.calibration import corpus, live, report
 from simharness.systems.swim.calibration.compare import JUDGED, MetricVerdict, PairComparison
 from simharness.systems.swim.calibration.corpus import Reference, read_reference, read_tolerances, tolerances_for
 from simharness.systems.swim.calibration.cross_run import RELATIONS, across
-from simharness.systems.swim.calibration.live_vs_simulated import BothWays, plan, run_both_ways
 from simharness.systems.swim.calibration.pairs import calibrate, paired_run
+
+if TYPE_CHECKING:
+    from simharness.systems.swim.calibration.live_vs_simulated import BothWays
 
 _SCENARIOS: Final = Path("scenarios", "calibration")
 _LIVE_SCENARIOS: Final = "live_*.toml"
@@ -278,6 +280,8 @@ def _reference_path(file: Path) -> Path:
 
 def _run_live_pairs(args: argparse.Namespace, out: Path) -> Iterator[_Result]:
     """Run scenarios live and simulated. All input is checked before the first run."""
+    from simharness.systems.swim.calibration.live_vs_simulated import plan, run_both_ways  # noqa: PLC0415  # needs `live/`
+
     kinds = Kinds()
     repeats = _DEFAULT_REPEATS if args.repeats is None else args.repeats
     tolerance = live.read_live_tolerance(_read_text(Path(live.__file__).with_name(live.FILE)), live.FILE)
@@ -296,7 +300,7 @@ def _print_progress(line: str) -> None:
     print(line, file=sys.stderr, flush=True)
 
 
-def _live_result(pair: BothWays) -> _Result:
+def _live_result(pair: "BothWays") -> _Result:
     seeds = f"seeds {pair.seeds[0]} to {pair.seeds[-1]}"
     late = ", ".join(f"{late_ns // NS_PER_MS} ms" for late_ns in pair.late_ns)
     timing_note = (

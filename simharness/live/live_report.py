@@ -10,7 +10,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from simharness.report.story.run_report import RunReport, failed_check
+from simharness.report.story.run_report import RunReport, failed_checks
 from simharness.simulator.bundle.manifest import MESSAGES
 from simharness.simulator.bundle.reader import Bundle, MessageLine
 from simharness.simulator.checks.post_run import evaluate
@@ -37,14 +37,15 @@ def read_live_run(bundle: Bundle, scenario: Scenario, command: str) -> RunReport
         Event(line.line, line.virtual_time_ns, line.host_id, line.event["kind"], line.event) for line in bundle.events()
     ]
     snapshots = _read_snapshots(bundle)
-    failures = [failed_check(verdict, events) for verdict in evaluate(bundle) if verdict.outcome == "Fail"]
+    trace = Trace(scenario, events)
+    failures = failed_checks(trace, evaluate(bundle))
     end_ns = bundle.manifest["termination"]["at_ns"]
     sent = list(bundle.messages())
     _check_peers(sent, scenario, bundle)
     calls, call_numbers = _live_calls(events, sent)
     messages = [_live_message(line, call_numbers, end_ns) for line in sent]
     call_of = {event.number: call_numbers[event.host, event.at_ns] for event in events if event.host is not None}
-    return RunReport(Trace(scenario, events), calls, messages, call_of, failures, end_ns, command, snapshots)
+    return RunReport(trace, calls, messages, call_of, failures, end_ns, command, snapshots)
 
 
 def _read_snapshots(bundle: Bundle) -> dict[str, dict[int, dict[str, Any]]]:

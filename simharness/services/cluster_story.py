@@ -1,0 +1,141 @@
+"""Work out what happened to the members of a cluster before a failure: faults, changes of leader and log lines.
+
+A service test has a *cluster* if replicas of one service talk to each other, a workload runs, or a leader is named.
+Its *members* here are the peers of all services, not only those that clients connect to.
+The leader is known only from `LeaderNamed` events. The report does not guess it.
+"""
+
+from collections.abc import Mapping, Sequence
+from functools import cached_property
+from typing import Final, NamedTuple
+
+from simharness.processes.report.process_story import ProcessStory
+from simharness.processes.shared.service_events import LEADER_NAMED, TEST_BEGAN, TEST_PEER
+from simharness.report.story.failure_history import HistoryRow, Section
+from simharness.report.story.run_report import FailedCheck, RunReport
+from simharness.report.story.run_story import Period, distance_from
+from simharness.report.story.states import SampledStates
+from simharness.services.server_logs import rank_log_lines
+from simharness.services.shared.service_table import table_of
+from simharness.simulator.checks.histories.operations import EVENT
+from simharness.support.units import seconds
+
+_MAX_LOG_LINES: Final = 30
+_LEADERS: Final = "leaders, when the test noticed them"
+_LOGS: Final = "log lines that may matter (a guess; `simharness run FILE --output` prints all)"
+
+
+class Leadership(NamedTuple):
+    """A time in which the test took one member for the leader."""
+
+    member: str
+    start_ns: int
+    end_ns: int
+
+
+class ClusterStory(ProcessStory):
+    """The story of a service test. Without a cluster, it is the story of any run with processes."""
+
+    @cached_property
+    def _service_of(self) -> Mapping[str, str]:
+        return table_of(self.run.trace.scenario).service_by_peer()
+
+    @cached_property
+    def members(self) -> list[str]:
+        """The members of the run's cluster. Empty if it has no cluster."""
+        service_of = self._service_of
+        has_history_or_leader = any(
+            event.host == TEST_PEER and event.kind in (EVENT, LEADER_NAMED) for event in self.run.trace.events
+        )
+        replicas_talk = any(
+            message.source != message.target and service_of.get(message.source, "") == service_of.get(message.target)
+            for message in self.run.messages
+        )
+        return list(service_of) if has_history_or_leader or replicas_talk else []
+
+    @cached_property
+    def _leaders(self) -> list[Leadership]:
+        return _leaderships(self.run) if len(self.members) > 1 else []  # a single server leads nothing
+
+    def describe_peer(self, peer: str, at_ns: int) -> str:
+        """Say whether a member is the leader or a follower."""
+        leaders = self._leaders
+        leader = next((each.member for each in reversed(leaders) if each.start_ns <= at_ns <= each.end_ns), None)
+        if leader is None:
+            return peer
+        if peer == leader:
+            return f"{peer} (leader)"
+        # A peer of another service, such as a sentinel or a proxy, is not a follower.
+        can_lead = any(self._service_of.get(peer) == self._service_of.get(each.member) for each in leaders)
+        return f"{peer} (follower)" if can_lead else peer
+
+    def roles(self) -> Mapping[str, Sequence[Period]]:
+        """Return the members, each with the times in which it was the leader."""
+        roles: dict[str, list[Period]] = {member: [] for member in self.members}
+        for member, start_ns, end_ns in self._leaders:
+            description = f"{member}: last seen as the leader from {seconds(start_ns)} to {seconds(end_ns)}"
+            roles.setdefault(member, []).append(Period("leader", start_ns, end_ns, description))
+        return roles
+
+    def sections(self, samples: SampledStates, failure: FailedCheck) -> list[Section]:
+        """For a cluster, return the faults, the leaders and the log lines up to the failure."""
+        if not self.members:
+            return super().sections(samples, failure)
+        proof_ns = failure.decisive_times_ns(self.run.end_ns)
+        sections = [self.fault_section(samples, failure)]
+        if leader_rows := self._leader_rows(proof_ns):
+            sections.append(Section(_LEADERS, leader_rows))
+        if log_rows := self._log_rows(proof_ns):
+            sections.append(Section(_LOGS, sorted(log_rows), is_sample=True))
+        return sections
+
+    def _leader_rows(self, proof_ns: Sequence[int]) -> list[HistoryRow]:
+        """Return a row for each leader. The rows nearest to the proof rank first."""
+        leaders = self._leaders
+        rows = []
+        for index, leader in enumerate(leaders):
+            text = "is the leader"
+            if index and leaders[index - 1].member != leader.member:
+                text = f"replaces {leaders[index - 1].member}"
+            if leader.end_ns < self.run.end_ns and all(other.start_ns != leader.end_ns for other in leaders):
+                text += f", and has stepped down by {seconds(leader.end_ns)}"
+            rank = distance_from(proof_ns, leader.start_ns, leader.end_ns)
+            rows.append(HistoryRow(leader.start_ns, index, leader.member, text, rank=rank))
+        # The test notices a leader late, so the first change after the proof may have happened during it.
+        known_count = sum(leader.start_ns <= proof_ns[-1] for leader in leaders)
+        return rows[: known_count + 1]
+
+    def _log_rows(self, proof_ns: Sequence[int]) -> list[HistoryRow]:
+        """Return lines from the first instant that matters until the end of the proof."""
+        trace = self.run.trace
+        end_ns = proof_ns[-1]
+        instants_ns = [*proof_ns, *(leader.start_ns for leader in self._leaders[1:])]
+        for fault in self.listed_faults(end_ns):
+            if fault.start_ns <= end_ns:
+                instants_ns += [fault.start_ns, fault.end_ns]
+        instants_ns.sort()
+        start_ns = instants_ns[0]
+        if start_ns == end_ns:  # without an earlier instant, begin with the test
+            start_ns = next((event.at_ns for event in trace.of_kind(TEST_BEGAN)), 0)
+        events = [event for event in trace.events if event.host in self.members and start_ns <= event.at_ns <= end_ns]
+        lines = rank_log_lines(events, instants_ns)[:_MAX_LOG_LINES]
+        return [
+            HistoryRow(line.event.at_ns, line.event.number, str(line.event.host), line.text, rank=rank)
+            for rank, line in enumerate(lines)
+        ]
+
+
+def _leaderships(run: RunReport) -> list[Leadership]:
+    """Return the leaders in order. Each lasts until the test notices its end."""
+    leaders: list[Leadership] = []
+    current = None
+    for event in run.trace.of_kind(LEADER_NAMED):
+        member = event.event["leader"]
+        if member == current:
+            continue  # each `world.faults` block names its first leader again
+        if current is not None:
+            leaders[-1] = leaders[-1]._replace(end_ns=event.at_ns)
+        if member is not None:
+            leaders.append(Leadership(member, event.at_ns, run.end_ns))
+        current = member
+    return leaders
