@@ -9,13 +9,12 @@ that the pages are complete on GitHub too.
 import argparse
 import errno
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
 
 from properties.real.entries import read_entries
 from properties.real.tables import table_of_blind_analyses, table_of_entries, table_of_findings
 from simharness.cli.main import COMMANDS, build_parser
-from simharness.processes.tracer.abi.x86_64 import CALL_NUMBERS
-from simharness.processes.tracer.calls.table import CALLS, Support
 from simharness.pytest_plugin.session_state import all_options
 from simharness.simulator.plugins.registry import names
 from tests.documents import ROOT
@@ -91,11 +90,11 @@ def _names(calls: Iterable[str]) -> str:
     return ", ".join(f"`{name}`" for name in sorted(calls))
 
 
-def _calls_with_notes(support: Support) -> str:
+def _calls_with_notes(calls: Mapping[str, Any], support: object) -> str:
     """Return a table with one row for all calls that have the same note."""
     errors = {**errno.errorcode, errno.EOPNOTSUPP: "EOPNOTSUPP"}  # on Linux, and only there, ENOTSUP has its number too
     groups: dict[str, list[str]] = {}
-    for name, call in CALLS.items():
+    for name, call in calls.items():
         if call.support is support:
             groups.setdefault(f"`{errors[call.error]}`. {call.note}" if call.error else call.note, []).append(name)
     return _table("calls", {_names(names): note for note, names in groups.items()})
@@ -103,6 +102,10 @@ def _calls_with_notes(support: Support) -> str:
 
 def parts() -> dict[str, str]:
     """Return the Markdown of each generated part, by its name."""
+    # The tests of the core import this module, and may run without `processes/`.
+    from simharness.processes.tracer.abi.x86_64 import CALL_NUMBERS
+    from simharness.processes.tracer.calls.table import CALLS, Support
+
     parsers, entries = commands(), [*read_entries().values()]
     overview = {f"[`{name}`](#{name.replace(' ', '-')})": parser.description for name, parser in parsers.items()}
     # The short library tests have no figures, so their rows would only repeat the table of findings.
@@ -112,8 +115,8 @@ def parts() -> dict[str, str]:
         **{name: f"## {name}\n\n{_command(parser)}" for name, parser in parsers.items()},
         "pytest": _arguments("option", pytest_options()),
         "supported calls": _names(name for name, call in CALLS.items() if call.support is Support.SUPPORTED),
-        "partly supported calls": _calls_with_notes(Support.PARTLY),
-        "refused calls": _calls_with_notes(Support.REFUSED),
+        "partly supported calls": _calls_with_notes(CALLS, Support.PARTLY),
+        "refused calls": _calls_with_notes(CALLS, Support.REFUSED),
         "other calls": _names(CALL_NUMBERS.keys() - CALLS.keys()),
         "systems": table_of_entries(analyses, ROOT / "docs/systems"),
         "blind analyses": table_of_blind_analyses(entries, ROOT / "docs/systems"),

@@ -42,6 +42,8 @@ SANDBOX_PROBE: Final = "simharness/services/commands/optional_features.py"
 """The exception to rule 2: `simharness doctor` tries the guest's real sandbox, in a child process."""
 TRACER_CALLS: Final = f"{TRACER}calls"
 """The exception to rule 3: as in any kernel, the handlers of system calls use the state of the kernel that calls them."""
+SEARCH_SUPPORT: Final = "simharness/processes/faults/while_working.py"
+"""It draws faults with Hypothesis. Only a search imports it, and never the run of a saved file."""
 
 
 def edges(files: Mapping[str, str]) -> Iterator[Edge]:
@@ -149,6 +151,7 @@ def test_a_part_stays_independent(folders: list[str], unwanted: list[str]) -> No
     prefixes = tuple(f"{name}." for name in unwanted)
     for folder in folders:
         files = {file: text for file, text in package_files().items() if file.startswith(f"simharness/{folder}/")}
+        files = {file: text for file, text in files.items() if not file.startswith(SEARCH_SUPPORT)}
         assert files
         assert [edge for edge in edges(files) if f"{edge.target}.".startswith(prefixes)] == []
 

@@ -5,7 +5,8 @@ import tempfile
 from pathlib import Path
 
 from tests.benchmarks.measuring import Row, Scale
-from tests.live.endings import SIGNALS, start_and_end
+from tests.live.endings import start_and_end
+from tests.marked_processes import SIGNALS
 
 _PROCESSES = 11
 _PAUSES = 5

@@ -10,6 +10,7 @@ from simharness.cli.main import main
 from simharness.sweep.planted_bugs import Detection, PlantedBug
 from simharness.sweep.target import SweepTarget
 from tests.cli.support import Terminal
+from tests.optional_packages import needs_packages
 
 
 class Easy(PlantedBug, frozen=True, kw_only=True):
@@ -30,6 +31,7 @@ class Easy(PlantedBug, frozen=True, kw_only=True):
         return Detection(runs=self.at, by="rule") if self.at <= budget else Detection(runs=budget)
 
 
+@needs_packages("systems/supervisor")
 def test_the_table(simharness: Terminal) -> None:
     """Bugs of two systems, in any case. The scenario file of each shows its bug."""
     said = simharness("bugs", "--bug", "own_pause_counted", "--bug", "UNGATED_START", "--jobs", "1", "--out", "d")
@@ -64,6 +66,7 @@ def test_the_exit_code(
     ]
 
 
+@needs_packages("systems/supervisor")
 def test_only_files_of_the_command_are_replaced(simharness: Terminal) -> None:
     """The file of an earlier search is replaced. Any other file is refused before the search."""
     argv = ("bugs", "--bug", "UNGATED_START", "--out", "d")
@@ -74,6 +77,7 @@ def test_only_files_of_the_command_are_replaced(simharness: Terminal) -> None:
     assert Path("d", "UNGATED_START.toml").read_text("utf-8") == "mine"
 
 
+@needs_packages("systems/training")
 def test_an_unknown_name_is_refused(simharness: Terminal) -> None:
     """The error lists each choice once, although some bugs have several searches."""
     said = simharness("bugs", "--system", "training", "--bug", "NOPE", "--json")
@@ -84,6 +88,7 @@ def test_an_unknown_name_is_refused(simharness: Terminal) -> None:
     assert simharness("bugs", "--system", "nope").code == 2
 
 
+@needs_packages("systems/training")
 def test_a_missing_library_is_named(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
     """The search for bugs of training needs numpy. The other systems do not."""
     monkeypatch.setitem(sys.modules, "simharness.systems.training.float_arithmetic", None)
@@ -92,6 +97,7 @@ def test_a_missing_library_is_named(simharness: Terminal, monkeypatch: pytest.Mo
     assert simharness("bugs", "--list").code == 0
 
 
+@needs_packages("systems/supervisor")
 def test_the_list(capsys: pytest.CaptureFixture[str]) -> None:
     """One line for each bug, with what it breaks."""
     assert main(["bugs", "--list", "--system", "supervisor", "--bug", "STALE_FIND_EVIDENCE"]) == 0

@@ -10,6 +10,7 @@ from simharness.support.errors import EngineAbort
 from simharness.support.version import VERSION
 from simharness.systems.swim.config import PROFILES
 from tests.cli.support import BREAKS, EARLY, HOLDS, IDLE, SWIM, Terminal
+from tests.optional_packages import needs_packages
 
 
 @pytest.mark.parametrize(
@@ -185,7 +186,7 @@ def test_a_seed_out_of_range_is_refused(simharness: Terminal, value: str) -> Non
     [
         (("sweep", "x", "--jobs", "0"), "--jobs"),
         (("diff", "a", "b", "--context"), "--context"),
-        (("supervisor", "nonsense"), "ACTION"),
+        pytest.param(("supervisor", "nonsense"), "ACTION", marks=needs_packages("systems/supervisor")),
         (("swim", "export", "x", "--out", "y", "--to", "nonsense"), "--to"),
     ],
 )
@@ -203,6 +204,7 @@ def test_version_and_help(simharness: Terminal) -> None:
     assert (said.code, said.err) == (0, "")
 
 
+@needs_packages("live", "systems/training")
 def test_help_names_the_codes_that_can_happen(simharness: Terminal) -> None:
     """Every command says how it may end, and none names a code that it never gives."""
     said = simharness("--help").out

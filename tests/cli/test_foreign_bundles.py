@@ -17,6 +17,7 @@ import pytest
 from simharness.simulator.checks.event_router import EventRouter
 from tests.cli.support import HOLDS, SWIM, Terminal
 from tests.documents import ROOT
+from tests.optional_packages import needs_packages
 from tests.simulator.bundle.support import tree
 
 COMMANDS = (
@@ -144,6 +145,7 @@ def test_a_bundle_with_a_part_missing_is_refused(simharness: Terminal, part: str
 
 
 @pytest.mark.slow
+@needs_packages("systems/training")
 def test_a_check_that_cannot_read_a_bundle_refuses_it(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
     """The configuration in its scenario has not been checked, and a record may have other types than its system writes."""
     scenario = ROOT / "scenarios/training/clean_own.toml"

@@ -6,6 +6,7 @@ import pytest
 
 from simharness.sweep.row_file import read_rows
 from tests.cli.support import HOLDS, Terminal, command, environment
+from tests.optional_packages import needs_packages
 
 
 @pytest.mark.slow
@@ -13,7 +14,11 @@ from tests.cli.support import HOLDS, Terminal, command, environment
     ("argv", "file"),
     [
         (("sweep", "gossip_flap", "--seeds", "0..40", "--jobs", "1", "--out", "rows"), "rows"),
-        (("sweep", "supervisor", "--seeds", "0..300", "--jobs", "1", "--out", "rows"), "rows"),
+        pytest.param(
+            ("sweep", "supervisor", "--seeds", "0..300", "--jobs", "1", "--out", "rows"),
+            "rows",
+            marks=needs_packages("systems/supervisor"),
+        ),
         (("replay", "x"), "/"),
         (("swim", "export", "--to", "production", "x", "--out", "x.tgz"), "x.tgz"),
     ],

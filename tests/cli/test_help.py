@@ -9,6 +9,7 @@ from simharness.search.options import PROFILES
 from simharness.simulator.plugins.registry import names
 from tests.documents import ROOT
 from tests.generated_pages import PAGES, PART, commands, help_texts, parts, pytest_options, regenerated
+from tests.optional_packages import needs_packages
 
 
 def test_each_help_text_is_one_short_line() -> None:
@@ -25,14 +26,16 @@ def test_the_help_lists_each_command_once_under_its_purpose() -> None:
         groups[heading] = re.findall(r"^  ([a-z]+) ", body, re.MULTILINE)
     assert groups["understand a failure"] == ["view", "explain", "shrink"]
     assert "swim" in groups["commands of installed systems"]
-    assert [name for group in groups.values() for name in group] == [*COMMANDS, *names("commands")]
+    assert [name for group in groups.values() for name in group] == [*dict.fromkeys([*COMMANDS, *names("commands")])]
 
 
 @pytest.mark.parametrize("page", PAGES)
+@needs_packages("processes", "services", "live", "systems/training", "systems/supervisor")
 def test_the_page_is_up_to_date(page: str) -> None:
     assert ROOT.joinpath(page).read_text("utf-8") == regenerated(page), "run `python -m tests.generated_pages`"
 
 
+@needs_packages("processes", "services", "live", "systems/training", "systems/supervisor")
 def test_each_command_has_a_section() -> None:
     shown = [name for page in PAGES for name in PART.findall(ROOT.joinpath(page).read_text("utf-8"))]
     assert sorted(shown) == sorted(parts())

@@ -6,7 +6,9 @@ from types import SimpleNamespace
 import pytest
 
 import simharness as sim
-from simharness.processes.commands.watch_command import _run_scenario
+from simharness.cli.commands.watch_command import _run_scenario
+from simharness.cli.verdict_output import VerdictDetails, print_verdicts
+from simharness.simulator.scenario.assertions import Verdict
 from tests.cli.support import IDLE, Terminal
 
 NO_READ = '[[assertions]]\nkind = "linearizable"\n'
@@ -46,3 +48,13 @@ def test_the_replay_of_a_saved_failure_asks_for_a_new_search(simharness: Termina
 def test_a_judgement_needs_a_next_step() -> None:
     with pytest.raises(ValueError, match="needs `next_step`"):
         sim.checks.Judgement("Inconclusive", "nothing was read")
+
+
+@pytest.mark.parametrize(("outcome", "total"), [("Pass", "1 Pass"), ("Inconclusive", "1 Inconclusive, 1 Pass")])
+def test_an_added_guard_is_printed_unless_it_passes(outcome, total, capsys) -> None:
+    kinds = {"rules_hold": "Pass", "test_applies": outcome}
+    print_verdicts(
+        [Verdict(name="a", kind=kind, parameters={}, outcome=kinds[kind], evidence=()) for kind in kinds],
+        VerdictDetails(),
+    )
+    assert capsys.readouterr().out.endswith(f"verdict      {total}\n")

@@ -4,11 +4,12 @@ from typing import Any
 
 import orjson
 
-from simharness.processes.commands.watch_verdicts import WatchReport
+from simharness.cli.watch_verdicts import WatchReport
 from simharness.sweep.planted_bugs import BugRow
 from tests.cli.support import BREAKS, HOLDS, SWIM, Terminal
 from tests.documents import block, blocks
 from tests.generated_pages import commands
+from tests.optional_packages import needs_packages
 from tests.search.shrink.test_causes import TWO_CUTS
 
 DOCUMENT = "docs/reference/json.md"
@@ -128,6 +129,7 @@ def test_sweep(simharness: Terminal) -> None:
     assert shape(said.json) == documented("sweep")
 
 
+@needs_packages("systems/supervisor")
 def test_supervisor(simharness: Terminal) -> None:
     """A seed that replays."""
     said = simharness("supervisor", "replay", "--seed", "1", "--shape", "slurm", "--json")

@@ -11,6 +11,7 @@ from simharness.support.errors import InputError
 from simharness.sweep.row_file import RowFile, RowFileHeader
 from tests.cli.support import BREAKS, HOLDS, Terminal, command, environment
 from tests.documents import ROOT
+from tests.optional_packages import needs_packages
 
 
 @pytest.mark.slow
@@ -113,6 +114,7 @@ def test_a_sweep_that_is_interrupted_leaves_no_empty_file(
 @pytest.mark.parametrize(
     ("place", "rule"), [("x.toml/out", "x.toml is not a directory"), ("/proc/out", "No such file or directory")]
 )
+@needs_packages("live", "systems/training", "systems/supervisor")
 def test_a_place_that_cannot_be_is_found_before_any_work(simharness: Terminal, place: str, rule: str) -> None:
     """Each command that writes says so at once, and names what its user named, nothing of its own."""
     file = simharness.write("x.toml", HOLDS)

@@ -100,25 +100,6 @@ def test_ctrl_c_while_the_command_is_loaded(tmp_path: Path) -> None:
     assert (said.returncode, said.stdout, said.stderr) == (130, "", "interrupted\n")
 
 
-def test_ctrl_c_twice_while_programs_run(simharness: Terminal) -> None:
-    """A terminal sends it to all processes of the command. Only the first one speaks, and it cleans up."""
-    simharness.directory.joinpath("idle.py").write_text("import time\ndef main():\n    while True: time.sleep(1)\n")
-    words = command("run", "--program", "idle:main", "--seconds", "10000", "--out", "x")
-    process = subprocess.Popen(
-        words, cwd=simharness.directory, env=environment(), stderr=subprocess.PIPE, text=True, start_new_session=True
-    )
-    events = simharness.directory / ".x.0.partial" / "new" / "events.ndjson"
-    give_up = time.monotonic() + PATIENCE_S
-    while not events.exists() and process.poll() is None and time.monotonic() < give_up:
-        time.sleep(0.02)
-    for _ in range(2):
-        os.killpg(process.pid, signal.SIGINT)
-        time.sleep(0.01)
-    _, err = process.communicate()
-    assert (process.returncode, err) == (130, "interrupted\n")
-    assert {path.name for path in simharness.directory.iterdir()} <= {"idle.py", "__pycache__"}
-
-
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_a_run_that_is_told_to_end(simharness: Terminal, number: signal.Signals) -> None:
     """SIGTERM and SIGHUP do what Ctrl-C does; the directory that was made for the bundle alone goes too."""

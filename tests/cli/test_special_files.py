@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.cli.support import BREAKS, Terminal
+from tests.optional_packages import needs_packages
 
 KINDS: dict[str, Callable[[Path], object]] = {
     "fifo": os.mkfifo,
@@ -40,6 +41,7 @@ COMMANDS = (
 
 
 @pytest.mark.parametrize("kind", KINDS)
+@needs_packages("live", "systems/training", "systems/supervisor")
 def test_each_command_refuses_it(simharness: Terminal, kind: str) -> None:
     """At once, with exit code 2. Nothing is written."""
     simharness.write("good.toml", BREAKS)

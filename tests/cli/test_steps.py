@@ -12,6 +12,7 @@ from hypothesis.stateful import rule
 import simharness as sim
 from simharness.simulator.scenario.mutations import kind_of
 from tests.cli.support import Terminal, environment
+from tests.optional_packages import needs_packages
 from tests.stateful.replicated_store import REPLICA
 from tests.stateful.running import project, run_pytest
 
@@ -86,7 +87,7 @@ def test_run_prints_the_error_and_the_steps(simharness: Terminal, file: str) -> 
     [
         (f"{__name__}:Store", "b/evil.py:Store", "a bundle brings no code"),
         (REPLICA.kind_tag, "b/evil.py:KIND", "a bundle brings no code"),
-        (REPLICA.kind_tag, "program", "would run the programs"),
+        pytest.param(REPLICA.kind_tag, "program", "would run the programs", marks=needs_packages("processes")),
     ],
     ids=["property", "kind", "program"],
 )

@@ -14,10 +14,9 @@ from simharness.report.html.lanes import window_picture
 from simharness.report.html.run_page import render_page
 from simharness.report.html.templating import render
 from simharness.report.story.fault_spans import FaultSpan, faults_of
-from simharness.report.story.history_builder import failure_history
 from simharness.report.story.run_report import FailedCheck, RunReport, record_run
+from simharness.report.story.run_story import Story
 from simharness.report.story.states import SampledStates
-from simharness.report.story.timeline import Timeline
 from simharness.simulator.engine.call_trace import HostCall, Message
 from simharness.simulator.hosts.host import Wire
 from simharness.simulator.plugins.registry import Kinds
@@ -100,21 +99,6 @@ def test_a_long_run_names_the_command_that_writes_its_page(
     assert not Path("x.html").exists()
     assert "\nview         x.html\n" in simharness("run", "x.toml", "--out", "x", "--page").out
     assert "What broke" in Path("x.html").read_text("utf-8")
-
-
-def test_a_live_run_is_shown_from_its_bundle(simharness: Terminal) -> None:
-    """It cannot run again, so the page shows the messages, events, snapshots and verdicts of the bundle."""
-    simharness.bundle("x", BREAKS)
-    manifest = Path("x/manifest.json")
-    manifest.write_text(
-        manifest.read_text("utf-8").replace('"reason": "duration"', '"source": "live", "reason": "duration"'), "utf-8"
-    )
-    assert simharness("view", "x", "--json", "--out", "x.html").json == {"view": "x.html", "failures": 1}
-    shown = Path("x.html").read_text("utf-8")
-    assert "The number of EchoReceived events is within its bounds. (max: 5)" in shown
-    assert "Ping" in shown
-    assert "messages of 2 peers" in shown
-    assert "simharness live x/scenario.toml" in shown
 
 
 def test_faults_last_until_they_are_ended() -> None:
@@ -222,10 +206,10 @@ def test_names_are_text() -> None:
     failure = FailedCheck(evil, evil, 5, [line])
     view = RunReport(Trace(scenario, [line]), [HostCall("a", 5, ())], [message], {0: 0}, [failure], 10, evil)
     samples = SampledStates([0, 5], {"a": {0: {evil: evil}, 5: {evil: "x", "view": {"b": evil}}}}, 10)
-    timeline = Timeline(view)
-    window = timeline.around(None, None)
-    history = failure_history(timeline, samples, failure)
-    assert "b" not in _Elements(render_page(timeline, window, samples, samples.states(), history)).names
+    story = Story(view)
+    window = story.timeline.around(None, None)
+    history = story.history(samples, failure)
+    assert "b" not in _Elements(render_page(story, window, samples, samples.states(), history)).names
     picture = window_picture(window, samples.states(), Palette(), failure, width=900)
     drawn = render("lanes.svg", picture=picture, seconds=seconds)
     assert any('<b onclick="x">&\\x00 from a to b' in title for title in titles(drawn))
@@ -253,7 +237,7 @@ def test_faults_of_one_direction_and_of_one_kind_of_message_are_labelled() -> No
         Event(at, at, None, "Mutation", {"kind": "Mutation", "mutation": {"at_ns": at, **fault}})
         for at, fault in enumerate(faults)
     ]
-    assert faults_of(Trace(scenario, lines), 10) == [
+    assert [span._replace(mutation=None) for span in faults_of(Trace(scenario, lines), 10)] == [
         FaultSpan("one way cut: a to b, c", None, 0, 2, ("a",)),
         FaultSpan("message loss: Vote", None, 1, 4),
     ]

@@ -7,14 +7,12 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
 
 import orjson
 import pytest
 
 from simharness.cli.main import main
-from simharness.processes.commands.watch_command import _run_scenario
-from simharness.processes.commands.watch_verdicts import changes, count_outcomes, verdicts_of_property, verdicts_of_run
+from simharness.cli.watch_verdicts import changes, count_outcomes, verdicts_of_property, verdicts_of_run
 from tests.documents import ROOT
 
 RULE = "if state is MemberState.ALIVE:"
@@ -51,17 +49,6 @@ def test_verdicts_of_reports() -> None:
     assert verdicts_of_property(rows) == {"x": "Inconclusive"}
     default = verdict | {"parameters": {"event_kind": "ProgramFailed", "max": 0}}
     assert verdicts_of_property([default]) == {"no program fails": "Fail"}
-
-
-@pytest.mark.slow
-def test_the_failure_of_a_program_has_its_own_name(tmp_path: Path) -> None:
-    def run(*words: str, **_: str) -> tuple[int, bytes, str]:
-        done = subprocess.run([sys.executable, "-m", *words], cwd=tmp_path, capture_output=True, check=False)
-        return done.returncode, done.stdout, done.stderr.decode()
-
-    tmp_path.joinpath("app.py").write_text("def main():\n    raise KeyError")
-    result = _run_scenario("--program=app:main", SimpleNamespace(run=run))
-    assert result == ({"a0 no program fails": "Fail"}, "failure      KeyError at app.py:2")
 
 
 @pytest.mark.parametrize("target", ["missing.toml", "missing.py::TestX", "::TestX"])

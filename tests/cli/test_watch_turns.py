@@ -8,7 +8,8 @@ from pathlib import Path
 import orjson
 import pytest
 
-from simharness.processes.commands import watch_command, watch_edits
+from simharness.cli import watch_edits
+from simharness.cli.commands import watch_command
 from tests.cli.support import HOLDS, Terminal
 from tests.documents import ROOT
 from tests.installed import install

@@ -11,8 +11,9 @@ from uuid import uuid4
 import pytest
 
 from tests.cli.support import command, environment
-from tests.live.endings import MARK, PATIENCE_S, marked, start_and_end, wait_until
+from tests.live.endings import start_and_end
 from tests.live.support import MESH, head, swim
+from tests.marked_processes import MARK, PATIENCE_S, marked, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="finds processes by /proc")]
 

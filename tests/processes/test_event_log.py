@@ -8,6 +8,8 @@ import pytest
 
 from simharness.processes.shared.event_log import EventLog
 from simharness.processes.shared.program_events import untagged
+from simharness.support.internal_names import without_internals
+from tests.support.test_internal_names import traceback_through_our_code
 
 HEAP = 0x7F10_0000_0000
 
@@ -47,3 +49,12 @@ def test_an_address_that_reprlib_has_cut_is_removed() -> None:
 def test_keys_with_the_same_text_do_not_hide_each_other() -> None:
     with pytest.raises(TypeError, match="cannot compare"):
         _ = recorded({1: "a", "1": "b"}) == {"1": "b"}
+
+
+@pytest.mark.parametrize("prefix", ["", "[rank0]: "], ids=["plain", "torch"])
+@pytest.mark.parametrize("is_in_group", [False, True])
+def test_a_printed_traceback_loses_our_frames(is_in_group: bool, prefix: str) -> None:
+    text = traceback_through_our_code(is_in_group=is_in_group, prefix=prefix)
+    log = EventLog()
+    log.print("stderr", text.encode())
+    assert "".join(f"{event['text']}\n" for event in log.take()) == without_internals(text)

@@ -15,8 +15,9 @@ import pytest
 from simharness.processes.host.packets import PacketCodec
 from simharness.processes.net.segments import ACK, FIN, PSH, RST, SYN, Datagram, Segment, encode
 from simharness.processes.program.kind import KIND
+from simharness.processes.protocols.packet_reading import PacketReading
 from simharness.processes.protocols.payloads import DECODERS, describe_payload
-from simharness.simulator.engine.call_trace import Message, Reading
+from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.hosts.host import Wire
 
 VOTE = {"type": "vote", "term": 3, "log": [(b"x" * 99, number) for number in range(9)], "last": None}
@@ -50,7 +51,7 @@ def segment(sequence: int, data: bytes = b"", flags: int = ACK) -> Segment:
     return Segment(9, 80, sequence, 0, flags, 0, data)
 
 
-def read(messages: list[Message], **config: str) -> list[Reading | None]:
+def read(messages: list[Message], **config: str) -> list[PacketReading | None]:
     PacketCodec().read_messages(messages, {"a": config, "b": {}})
     return [message.reading for message in messages]
 
@@ -106,11 +107,11 @@ def test_a_message_in_several_segments(length: str) -> None:
     sent = [(0, 10), (10, 60), (0, 10), (60, len(stream)), (len(stream), len(stream) + 9)]
     data = [segment(opening + 1 + start, (stream + b"\x09" * 9)[start:end]) for start, end in sent]
     opened, part, first, again, second, rest = read(tcp(segment(opening, flags=SYN), *data))
-    assert opened == Reading("a:9", "b:80", "opens the connection", is_minor=True, connection=1)
-    assert part == Reading("a:9", "b:80", "part of number=0", is_minor=True, connection=1)
-    assert first == Reading("a:9", "b:80", "number=0", connection=1)
-    assert again == Reading("a:9", "b:80", "again: part of number=0", connection=1)
-    assert second == Reading("a:9", "b:80", "number=1", connection=1)
+    assert opened == PacketReading("a:9", "b:80", "opens the connection", is_minor=True, connection=1)
+    assert part == PacketReading("a:9", "b:80", "part of number=0", is_minor=True, connection=1)
+    assert first == PacketReading("a:9", "b:80", "number=0", connection=1)
+    assert again == PacketReading("a:9", "b:80", "again: part of number=0", connection=1)
+    assert second == PacketReading("a:9", "b:80", "number=1", connection=1)
     assert rest is not None
     assert "missing" in rest.text
 
@@ -145,8 +146,8 @@ def test_a_decoder_of_a_program() -> None:
     """It comes before the built-in ones."""
     beat = [packet(Datagram(9, 80, b"\x07a"))]
     assert read(beat, decoder="tests.processes.test_readings:describe_heartbeat") == [
-        Reading("a:9", "b:80", "heartbeat 97")
+        PacketReading("a:9", "b:80", "heartbeat 97")
     ]
     assert read([packet(Datagram(9, 80, b"\x06a"))], decoder="tests.processes.test_readings:describe_heartbeat") == [
-        Reading("a:9", "b:80", "2 bytes")
+        PacketReading("a:9", "b:80", "2 bytes")
     ]

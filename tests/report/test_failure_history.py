@@ -3,10 +3,10 @@
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.report.story.history_builder import failure_history, peer_names
+from simharness.report.story.failure_history import HistoryRow, Section, section_lines
 from simharness.report.story.run_report import FailedCheck, RunReport
+from simharness.report.story.run_story import Story, peer_names
 from simharness.report.story.states import SampledStates
-from simharness.report.story.timeline import Timeline
 from simharness.simulator.engine.call_trace import HostCall
 from simharness.simulator.scenario.checks import Event, Trace
 from tests.documents import ROOT
@@ -30,7 +30,7 @@ def test_a_drop_at_another_server_is_listed() -> None:
         end_ns=len(lines),
         replay="",
     )
-    rows = failure_history(Timeline(view), SampledStates([], {}, 0), view.failures[0]).rows
+    rows = Story(view).history(SampledStates([], {}, 0), view.failures[0]).rows
     assert [row.text for row in rows] == ["Ordered order=a-7", "Dropped order=a-7", "Answered order=a-7"]
 
 
@@ -48,7 +48,7 @@ def test_rare_events_are_listed_among_many_later_ones() -> None:
         end_ns=len(lines),
         replay="",
     )
-    rows, left_out, *_ = failure_history(Timeline(view), SampledStates([], {}, 0), view.failures[0])
+    rows, left_out, *_ = Story(view).history(SampledStates([], {}, 0), view.failures[0])
     assert [row.text for row in rows[:2]] == ["Elected term=1", "Elected term=2"]
     assert left_out == len(said) - len(rows) > 0
 
@@ -60,3 +60,10 @@ def test_peers_are_named_after_their_kind() -> None:
     peers = tuple(replace(scenario.peers[0], id=peer, kind=kind) for peer, kind in kinds.items())
     assert list(peer_names(replace(scenario, peers=peers)).values()) == ["server a", "client b", "client2"]
     assert list(peer_names(replace(scenario, peers=peers[1:])).values()) == ["b", "client2"]
+
+
+def test_a_brief_section_drops_whole_rows_and_cuts_no_fault():
+    lost = "back up, " + "term 3 -> 0, " * 9 + "data.x 501 -> null"
+    rows = [HistoryRow(0, 0, "a", lost), *(HistoryRow(rank, 0, "b", "paused", rank=rank) for rank in range(1, 9))]
+    lines = section_lines(Section("faults", rows), 5)
+    assert " ".join(" ".join(lines).split()) == f"faults: 0.000 s a: {lost} 0.000 s b: paused (and 7 more)"

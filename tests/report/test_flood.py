@@ -9,9 +9,7 @@ from simharness.report.story.failure_history import history_lines
 from simharness.report.story.run_report import record_run
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
 from simharness.simulator.plugins.registry import KINDS
-from tests.processes.executable.support import needs
-from tests.processes.running import S
-from tests.report.test_recovery import NEVER_FORGIVES, has_row, nodes, processes
+from tests.report.test_recovery import NEVER_FORGIVES, S, has_row, nodes
 
 
 class Echo(sim.Node):
@@ -70,16 +68,3 @@ def test_steady_traffic_after_a_silent_start_is_not_called_a_flood() -> None:
 def test_a_small_limit_is_not_a_flood() -> None:
     _, rows = report(nodes(ECHO), Limits(20, 1_000))
     assert not has_row(rows, ".*flood")
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("runtime", "max_calls"),
-    [("program", 2_000), pytest.param("executable", 15_000, marks=[needs(), pytest.mark.nightly])],
-)
-def test_a_flood_of_packets_is_not_called_a_polling_loop(runtime: str, max_calls: int) -> None:
-    message, rows = report(processes(runtime, "echoes_forever", max_busy_calls=max_calls))
-    assert has_row([message], r".*a flood of messages: since [\d,]+ ms, \w has sent [\d,]+ packets \([\d,]+ to \w\)")
-    assert "polls" not in message
-    assert has_row(rows, r"2\.\d+ s network: a flood begins")
-    assert has_row(rows, r"2\.\d+ s \w to \w: [\d,]+ udp messages from now on, such as: type=ping_req")

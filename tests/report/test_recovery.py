@@ -1,7 +1,6 @@
 """A failed recovery is told from the heal or restart onwards."""
 
 import re
-import sys
 from collections.abc import Sequence
 from typing import Any
 
@@ -13,9 +12,13 @@ from simharness.extension import Assertion
 from simharness.report.html.run_page import history_of
 from simharness.report.story.failure_history import history_lines, most_relevant
 from simharness.report.story.run_report import record_run
-from simharness.report.story.timeline import Timeline
+from simharness.report.story.run_story import Story
 from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario.links import LinkPolicy
+from simharness.simulator.scenario.scenario import MeshDecl
+from simharness.support.units import NS_PER_MS
+from simharness.support.units import NS_PER_S as S
 from simharness.systems.swim.assertions import (
     AllAliveAt,
     AllAliveThroughout,
@@ -23,11 +26,19 @@ from simharness.systems.swim.assertions import (
     DeadPeerResurrectsWithin,
     PeerDetectedDeadWithin,
 )
-from tests.processes.executable.support import needs, scenario_of
-from tests.processes.running import S
 from tests.systems.swim import paper_swim
 
 PEERS = ("a", "b", "c")
+LINK = LinkPolicy(
+    latency_ns=5 * NS_PER_MS,
+    jitter_stddev_ns=NS_PER_MS,
+    loss_prob_ppm=0,
+    reorder_prob_ppm=0,
+    bandwidth_bps=100_000_000,
+    cold_dial_penalty_ns=0,
+    cache_warm_after_ns=1,
+    cache_invalidate_after_idle_ns=3600 * S,
+)
 KILL = sim.fault.PeerKill(at_ns=2 * S, peer="a")
 RESTART = (KILL, sim.fault.PeerResurrect(at_ns=8 * S, peer="a"))
 PARTITION = (sim.fault.Partition(at_ns=2 * S, peers_a=("a",), peers_b=("b", "c")), sim.fault.Heal(at_ns=8 * S))
@@ -73,16 +84,7 @@ def nodes(kind: Any) -> sim.Scenario:
         sim.scenario.PeerDecl(id=peer, kind=kind.kind_tag, initial_state="ready", tick_period_ns_override=S)
         for peer in PEERS
     )
-    return replace(scenario_of({}), peers=peers)
-
-
-def processes(runtime: str, function: str, **config: Any) -> sim.Scenario:
-    code = f"from tests.processes.apps import gossiping; gossiping.{function}()"
-    if runtime == "program":
-        config |= {"entry": f"tests.processes.apps.gossiping:{function}"}
-    else:
-        config |= {"command": [sys.executable, "-c", code]}
-    return scenario_of(dict.fromkeys(PEERS, config))
+    return sim.Scenario(name="nodes", seed=1, duration_ns=10 * S, default_link=LINK, peers=peers, meshes=(MeshDecl(),))
 
 
 def story(cluster: sim.Scenario, faults: Sequence[Any], assertion: Assertion, room: int = 14) -> list[str]:
@@ -161,22 +163,6 @@ def test_a_belief_that_begins_after_the_repair_keeps_its_causes() -> None:
     assert has_row(rows, r"15\.000 s \w to \w: messages since 5\.000 s")
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("runtime", ["program", pytest.param("executable", marks=needs())])
-@pytest.mark.parametrize(("transport", "faults"), [("udp", RESTART), ("tcp", PARTITION)], ids=["udp", "tcp"])
-def test_the_packets_of_processes_are_listed(runtime: str, transport: str, faults: Sequence[Any]) -> None:
-    rows = story(processes(runtime, transport), faults, ALL_ALIVE)
-    assert has_row(rows, rf"[89]\.\d+ s a to [bc]: {transport} arrived: type=heartbeat from=a")
-    assert has_row(rows, rf"[89]\.\d+ s [bc] to a: {transport} arrived: type=heartbeat")
-
-
-@pytest.mark.slow
-def test_segments_without_data_are_counted_apart() -> None:
-    rows = story(processes("program", "tcp"), PARTITION, ALL_ALIVE, room=100)
-    # Each heartbeat has its own connection, with four more segments in each direction.
-    assert re.search(r"a to c: messages since 8\.000 s: 7 sent, [^;]*; [^;]*; not counted: 28 minor", " ".join(rows))
-
-
 class DropsNewsOfTheDead(paper_swim.Swim):
     def apply(self, peer: str, state: str, incarnation: int) -> None:
         if peer not in self.members("Dead"):
@@ -207,6 +193,6 @@ def test_the_message_that_caused_the_evidence_ranks_first() -> None:
     faults = tuple(replace(fault, at_ns=fault.at_ns + 20 * S) for fault in PARTITION)  # so that transitions are rare
     scenario = replace(nodes(paper_swim.variant("correct")), mutations=faults, assertions=(first_bump,))
     run, _ = record_run(replace(scenario, duration_ns=32 * S), KINDS, "")
-    bump, rumour, *_ = Timeline(run).influences
+    bump, rumour, *_ = Story(run).timeline.influences
     assert isinstance(rumour.record, Message)
     assert (rumour.record.target, rumour.at_ns) == ("a", bump.at_ns)

@@ -6,8 +6,8 @@ import simharness as sim
 from simharness.report.html.run_page import render_page
 from simharness.report.story.failure_history import History
 from simharness.report.story.run_report import FailedCheck, RunReport
+from simharness.report.story.run_story import Story
 from simharness.report.story.states import SampledStates, beliefs_of
-from simharness.report.story.timeline import Timeline
 from simharness.simulator.scenario.checks import Event, Trace
 from tests.documents import ROOT
 
@@ -25,8 +25,8 @@ def drawn(*only: str) -> str:
         }
         for host in ALL
     }
-    timeline = Timeline(view, only)
-    return render_page(timeline, timeline.around(None, None), SampledStates([0, 5], views, 10), {}, History())
+    story = Story(view, only)
+    return render_page(story, story.timeline.around(None, None), SampledStates([0, 5], views, 10), {}, History())
 
 
 def test_beliefs_begin_with_the_pair_that_failed() -> None:
@@ -51,8 +51,8 @@ def test_beliefs_come_first_and_need_no_snapshots() -> None:
     run = RunReport(Trace(scenario, events), (), (), {}, [], 10, "")
     samples = SampledStates([], {}, 10)
     assert beliefs_of(run, samples, [("a", "b"), ("a", "c")]) == [("a on b", [(0, 1, "Alive"), (1, 4, "Suspect")])]
-    timeline = Timeline(run)
-    page = render_page(timeline, timeline.around(None, None), samples, {}, History())
+    story = Story(run)
+    page = render_page(story, story.timeline.around(None, None), samples, {}, History())
     assert page.index("Who believes what") < page.index("a on b") < page.index("What broke")
 
 
@@ -65,8 +65,8 @@ def operations_section(*fields: dict[str, object]) -> str:
     """Return the section on the operations of a client, whose first event is the evidence of a failure."""
     scenario = sim.load(ROOT / "scenarios/raft/healthy.toml")
     events = [Event(at, at, "a", "Operation", {"kind": "Operation"} | event) for at, event in enumerate(fields)]
-    timeline = Timeline(RunReport(Trace(scenario, events), (), (), {}, [FailedCheck("a0", "", 0, events[:1])], 10, ""))
-    page = render_page(timeline, timeline.around(None, None), SampledStates([], {}, 10), {}, History())
+    story = Story(RunReport(Trace(scenario, events), (), (), {}, [FailedCheck("a0", "", 0, events[:1])], 10, ""))
+    page = render_page(story, story.timeline.around(None, None), SampledStates([], {}, 10), {}, History())
     return page.partition("<h2>Timeline")[2]
 
 

@@ -5,8 +5,7 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -25,24 +24,13 @@ from simharness.support.dask_cluster import Cluster
 from simharness.support.run_context.process_snapshots import NO_SNAPSHOTS
 from simharness.support.run_context.source_watch import note_sources
 from simharness.support.worker_pool import WorkerPool
+from tests.dask_support import has_ended, local_cluster, wait_until
 from tests.services.apps import planned
 from tests.services.test_cores import Failing, from_workers  # noqa: F401  # a fixture
 from tests.services.test_runtime import checked_project, searches_in  # noqa: F401  # a fixture
 
 distributed = pytest.importorskip("distributed")
 pytestmark = [pytest.mark.filterwarnings("ignore"), pytest.mark.usefixtures("from_workers")]
-
-
-def local_cluster(workers: int, *, processes: bool = False):
-    return distributed.LocalCluster(
-        n_workers=workers,
-        threads_per_worker=1,
-        processes=processes,
-        host="127.0.0.1",
-        protocol="tcp://",
-        dashboard_address="127.0.0.1:0",
-        memory_limit=0,
-    )
 
 
 @contextmanager
@@ -67,19 +55,6 @@ def process_of_a_job(workers: Workers) -> int:
     workers.expect([ProcessId()], left=10)
     workers.serve()
     return workers.result(ProcessId())
-
-
-def wait_until(condition: Callable[[], object]) -> None:
-    while not condition():
-        time.sleep(0.02)
-
-
-def has_ended(pid: int) -> bool:
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return True
-    return False
 
 
 def search_for_the_bug(session: session_options.Session):

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.processes.report.program_report import program_report
+from simharness.processes.report.signal_spans import with_exits
 from simharness.processes.shared.interactions import INTERACTION, interaction_of
 from simharness.report.story.fault_spans import faults_of
 from simharness.search import session_options
@@ -144,7 +145,7 @@ def test_a_shutdown_may_be_slow_but_must_end(name: str, label: str, seconds: int
     tmp_path.joinpath("test.toml").write_text(emit(scenario), "utf-8")
     run = sim.simulate(tmp_path / "test.toml")
     assert "pass `stop_grace_seconds=10`" in report_of(run) if fails else not errors_of(run)
-    (span,) = faults_of(run.trace, run.termination.at_ns)
+    (span,) = with_exits(faults_of(run.trace, run.termination.at_ns), run.trace, run.termination.at_ns)
     assert (span.label, round((span.end_ns - span.start_ns) / sim.NS_PER_S)) == (label, seconds)
 
 

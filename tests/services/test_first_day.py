@@ -8,7 +8,7 @@ from simharness.processes.shared.interactions import INTERACTION, Site
 from simharness.pytest_plugin.progress import _describe_size
 from simharness.report.html.run_page import RunPage, history_of
 from simharness.report.story.run_report import record_run
-from simharness.report.story.timeline import Timeline
+from simharness.report.story.run_story import Story
 from simharness.search.judge_run import judge_first_run, run_example
 from simharness.services.guest.closed_port import why_closed
 from simharness.simulator.plugins.registry import KINDS
@@ -76,7 +76,7 @@ def test_the_page_counts_names_and_shows_an_injected_reset() -> None:
     assert "the injected reset loses the reply" in page
     assert "test resets the connection" not in page
 
-    timeline = Timeline(run)
+    timeline = Story(run).timeline
     opening = timeline.around(None, None)
     assert (opening.faults, timeline.fault_to_failure()) == (timeline.faults, None)
     assert opening.end_ns < sim.NS_PER_S

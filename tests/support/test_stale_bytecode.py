@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.services.test_fault_variants import needs_tracer
 from tests.stateful.running import REPO, run_pytest
 
 APP = """
@@ -49,25 +48,7 @@ def run_python(project: Path, *arguments: str) -> subprocess.CompletedProcess[st
     )
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "peer",
-    [
-        pytest.param(NODE, id="node"),
-        pytest.param('{ id = "a", kind = "program", kind_config = { entry = "script" } }', id="program"),
-        pytest.param(
-            '{ id = "a", kind = "executable", kind_config = { command = ["python", "-m", "script"] } }',
-            id="executable",
-            marks=needs_tracer,
-        ),
-        pytest.param(
-            '{ id = "a", kind = "executable", kind_config = { command = ["python", "-O", "-m", "script"] } }',
-            id="executable with -O",
-            marks=needs_tracer,
-        ),
-    ],
-)
-def test_the_command_runs_the_edited_code(peer: str, tmp_path: Path) -> None:
+def check_that_the_edited_code_runs(peer: str, tmp_path: Path) -> None:
     add_bug_behind_bytecode(tmp_path / "app.py", APP)
     add_bug_behind_bytecode(tmp_path / "flag.py")
     tmp_path.joinpath("script.py").write_text(SCRIPT, "utf-8")
@@ -75,6 +56,11 @@ def test_the_command_runs_the_edited_code(peer: str, tmp_path: Path) -> None:
     done = run_python(tmp_path, "-m", "simharness", "run", "stale.toml", "--no-page")
     assert done.returncode == 1, done.stdout + done.stderr
     assert "a Bug" in done.stdout
+
+
+@pytest.mark.slow
+def test_the_command_runs_the_edited_code(tmp_path: Path) -> None:
+    check_that_the_edited_code_runs(NODE, tmp_path)
 
 
 @pytest.mark.slow

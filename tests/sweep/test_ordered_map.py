@@ -17,7 +17,8 @@ from simharness.support.errors import InputError, OperationalError, RefusedError
 from simharness.sweep.ordered_map import ordered_map
 from simharness.sweep.task import RunId
 from tests.cli.support import HOLDS, Terminal, command, environment
-from tests.live.endings import MARK, PATIENCE_S, SIGNALS, marked, wait_until
+from tests.marked_processes import MARK, PATIENCE_S, SIGNALS, marked, wait_until
+from tests.optional_packages import needs_packages
 
 SUPERVISOR = ("sweep", "supervisor", "--seeds", "0..90000", "--jobs", "2")
 SWEEP = ("sweep", "x.toml", "--seeds", "0..10000000", "--jobs", "2")
@@ -251,6 +252,7 @@ def _ended(process: "subprocess.Popen[bytes]", mark: str) -> bytes:
     [(number, group) for group in (False, True) for number in SIGNALS if group is (number != signal.SIGKILL)],
 )
 @pytest.mark.slow
+@needs_packages("systems/supervisor")
 def test_no_worker_outlives_its_command(tmp_path: Path, number: signal.Signals, whole_group: bool) -> None:
     """Ctrl-C, SIGTERM and SIGHUP, to the command alone or to all of it, end it with 130; after SIGKILL its workers end too."""
     mark = uuid4().hex
@@ -264,7 +266,7 @@ def test_no_worker_outlives_its_command(tmp_path: Path, number: signal.Signals, 
 
 @pytest.mark.slow
 @on_linux
-@pytest.mark.parametrize("argv", [SWEEP, TRAINING, BUGS])
+@pytest.mark.parametrize("argv", [SWEEP, pytest.param(TRAINING, marks=needs_packages("systems/training")), BUGS])
 def test_every_pool_ends_with_its_command(tmp_path: Path, argv: tuple[str, ...]) -> None:
     """SIGTERM to each command that has workers, and at most what it had finished is left."""
     mark = uuid4().hex
@@ -277,7 +279,7 @@ def test_every_pool_ends_with_its_command(tmp_path: Path, argv: tuple[str, ...])
 
 @pytest.mark.slow
 @on_linux
-@pytest.mark.parametrize("argv", [SWEEP, SUPERVISOR])
+@pytest.mark.parametrize("argv", [SWEEP, pytest.param(SUPERVISOR, marks=needs_packages("systems/supervisor"))])
 def test_rows_that_are_finished_stay(tmp_path: Path, argv: tuple[str, ...]) -> None:
     """Ctrl-C ends a sweep in the middle; its file holds whole rows, from which the same line goes on."""
     mark = uuid4().hex

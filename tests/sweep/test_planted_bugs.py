@@ -5,19 +5,26 @@ from msgspec.structs import replace
 
 from simharness.search import session_options
 from simharness.simulator.plugins.registry import plugins
+from simharness.support.code_reference import load_reference
 from simharness.sweep.planted_bugs import bugs_of, check_scenario_file
-from simharness.systems.supervisor.config import SupervisorBug
-from simharness.systems.swim.config import Bug
-from simharness.systems.training.config import TrainingBug
+from tests.optional_packages import needs_packages
 
 SWIM = {bug.name: bug for _, bug in bugs_of(["swim"])}
 PAUSE = SWIM["OWN_PAUSE_COUNTED"]
 
 
-def test_every_bug_is_in_the_table() -> None:
+@pytest.mark.parametrize(
+    ("system", "enum"),
+    [
+        ("swim", "Bug"),
+        pytest.param("supervisor", "SupervisorBug", marks=needs_packages("systems/supervisor")),
+        pytest.param("training", "TrainingBug", marks=needs_packages("systems/training")),
+    ],
+)
+def test_every_bug_is_in_the_table(system: str, enum: str) -> None:
     """Each bug that a scenario can switch on has a search."""
-    for system, names in (("swim", Bug), ("supervisor", SupervisorBug), ("training", TrainingBug)):
-        assert {bug.name for _, bug in bugs_of([system])} == set(names)
+    names = load_reference(f"simharness.systems.{system}.config:{enum}")
+    assert {bug.name for _, bug in bugs_of([system])} == set(names)
 
 
 @pytest.mark.parametrize("system", [name for name, system in plugins().items() if system.bugs])

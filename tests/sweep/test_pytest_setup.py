@@ -16,7 +16,7 @@ from simharness.sweep.pytest_setup import has_setup
         ("@pytest.mark.usefixtures('db')\ndef test(): pass", True),
         ("from os import getpid as teardown_function", True),
         ("class Test:\n def setUp(self): pass", True),
-        ("pytest_plugins = 'tests.services.test_search'", True),
+        ("pytest_plugins = 'tests.stateful.test_habits'", True),
     ],
 )
 def test_setup(source: str, expected: bool) -> None:

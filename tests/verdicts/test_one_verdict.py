@@ -9,7 +9,7 @@ from hypothesis import find
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.processes.commands import watch_edits
+from simharness.cli import watch_edits
 from simharness.support.errors import EngineAbort
 from tests.cli.support import Terminal
 from tests.documents import ROOT

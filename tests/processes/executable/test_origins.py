@@ -6,8 +6,9 @@ import pytest
 
 import simharness as sim
 from simharness.processes.executable.kind import ExecutableHost
+from simharness.processes.protocols.packet_reading import Request, requests_of
 from simharness.processes.shared.statement_origins import StatementOrigin
-from simharness.simulator.engine.call_trace import CallTrace, Request, read_messages, requests_of
+from simharness.simulator.engine.call_trace import CallTrace, read_messages
 from simharness.simulator.run import simulate
 from tests.processes.executable.support import needs
 from tests.services.apps import origins

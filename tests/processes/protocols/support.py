@@ -3,8 +3,9 @@
 from simharness.processes.net.segments import ACK, SYN, Segment, encode
 from simharness.processes.program.kind import KIND
 from simharness.processes.protocols.connections import read_packets
+from simharness.processes.protocols.packet_reading import requests_of
 from simharness.processes.report.requests import describe_request
-from simharness.simulator.engine.call_trace import Message, requests_of
+from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.hosts.host import Wire
 
 

@@ -12,9 +12,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from simharness.processes.protocols.connections import read_packets
+from simharness.processes.protocols.packet_reading import requests_of
 from simharness.processes.report.requests import describe_request
 from simharness.processes.shared.interactions import Interaction, RequestEffect
-from simharness.simulator.engine.call_trace import Message, requests_of
+from simharness.simulator.engine.call_trace import Message
 from tests.processes.protocols.support import described, packets
 from tests.processes.protocols.test_interactions import Conversation
 

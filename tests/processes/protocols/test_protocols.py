@@ -11,9 +11,10 @@ from simharness.processes.executable.kind import KIND as EXECUTABLE
 from simharness.processes.net.segments import ACK, FIN, RST, SYN, Segment
 from simharness.processes.protocols import redis
 from simharness.processes.protocols.connections import read_packets
+from simharness.processes.protocols.packet_reading import requests_of
 from simharness.processes.protocols.sql import touched_by
 from simharness.processes.shared.interactions import RequestEffect
-from simharness.simulator.engine.call_trace import read_messages, requests_of
+from simharness.simulator.engine.call_trace import read_messages
 from tests.processes.executable.support import scenario_of
 from tests.processes.protocols.support import described, packet, packets
 

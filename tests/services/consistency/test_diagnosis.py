@@ -5,12 +5,12 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
+from simharness.processes.protocols.packet_reading import Request
 from simharness.processes.shared.interactions import RequestEffect
 from simharness.processes.shared.statement_origins import CodeLine, StatementOrigin
 from simharness.services.consistency.findings.diagnosis import cause_of
 from simharness.services.consistency.findings.trial_log import calls_of, first_error
 from simharness.services.consistency.formats import AnswerDifference
-from simharness.simulator.engine.call_trace import Request
 from tests.services.consistency.trial_scripts import changed, crash, extra, missing, race
 
 LOST_UPDATE = """

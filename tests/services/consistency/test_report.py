@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from simharness.processes.protocols.packet_reading import Request
 from simharness.processes.report.program_report import ignored_errors
 from simharness.processes.shared.interactions import Interaction, RequestEffect, Site
 from simharness.processes.shared.program_events import Excuse
@@ -19,7 +20,6 @@ from simharness.services.consistency.findings.trial_log import TrialLog, calls_o
 from simharness.services.consistency.findings.trial_report import TrialReport
 from simharness.services.consistency.formats import RowDifference
 from simharness.services.consistency.oracle import Oracle
-from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED
 from simharness.simulator.scenario.checks import Event
 from tests.services.consistency.trial_scripts import PAIR, changed, finding, race

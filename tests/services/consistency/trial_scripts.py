@@ -6,6 +6,7 @@ A sender is 1 or 2: a request of a race, or the first attempt and its retry. The
 
 from dataclasses import replace
 
+from simharness.processes.protocols.packet_reading import Request
 from simharness.processes.protocols.sql import effect_of, touched_by
 from simharness.processes.shared.interactions import RequestEffect, Site
 from simharness.processes.shared.statement_origins import CodeLine, StatementOrigin
@@ -14,7 +15,6 @@ from simharness.services.consistency.findings.transactions import Control, contr
 from simharness.services.consistency.findings.trial_log import Incident, TrialLog, calls_of
 from simharness.services.consistency.formats import Inconsistency, RowDifference, SerialResult
 from simharness.services.shared.service_table import ConsistencyTrial, TrialFault
-from simharness.simulator.engine.call_trace import Request
 
 PAIR = ConsistencyTrial(requests=(1, 2), names=("POST /a", "POST /b"))
 CRASH = TrialFault(kind="crash", site=Site(service="web", type="request", other="db", summary=""))

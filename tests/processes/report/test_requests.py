@@ -1,13 +1,14 @@
 """Which requests the list of what led to a failure shows."""
 
 from simharness.processes.program.kind import KIND
+from simharness.processes.protocols.packet_reading import PacketReading, Request
 from simharness.processes.shared.interactions import RequestEffect
 from simharness.processes.shared.statement_origins import CodeLine, StatementOrigin
 from simharness.report.html.run_page import RunPage, history_of
 from simharness.report.story.failure_history import history_lines
 from simharness.report.story.run_report import FailedCheck, RunReport
-from simharness.report.story.timeline import Timeline
-from simharness.simulator.engine.call_trace import Message, Reading, Request
+from simharness.report.story.run_story import Story
+from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.hosts.host import Wire
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.checks import Event, Trace
@@ -39,7 +40,7 @@ def run_of(requests):
             sent_at_ns=one.sent_at_ns,
             sent_by=0,
             ended_at_ns=one.sent_at_ns,
-            reading=Reading(one.client, one.server, one.text, requests=(one,)),
+            reading=PacketReading(one.client, one.server, one.text, requests=(one,)),
         )
         for one in sorted(requests, key=lambda one: one.sent_at_ns)
     ]
@@ -173,7 +174,7 @@ def test_a_handshake_that_is_cut_off_is_one_row():
 
 def test_the_picture_opens_at_the_requests_around_the_first_fault():
     times = [1_000, 4_990, 5_010, 5_020, *range(6_000, 60_000, 1_000)]
-    window = Timeline(run_of([request(ms, "GET /") for ms in times])).around(None, None)
+    window = Story(run_of([request(ms, "GET /") for ms in times])).timeline.around(None, None)
     assert [message.sent_at_ns // MS for message in window.messages] == [4_990, 5_010, 5_020]
 
 

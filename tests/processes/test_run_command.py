@@ -1,19 +1,25 @@
 """`simharness run --program`: what is refused leaves nothing behind, and a program that fails is a Fail."""
 
+import os
+import signal
+import subprocess
+import sys
+import time
 import tomllib
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 import simharness as sim
-from simharness.cli.verdict_output import VerdictDetails, print_verdicts
+from simharness.cli.commands.watch_command import _run_scenario
 from simharness.processes.commands.new_scenario import scenario_text
 from simharness.simulator.plugins.registry import Kinds
-from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario_files.default_assertions import with_default_assertions
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
-from tests.cli.support import HOLDS, Terminal, run_process
+from tests.cli.support import HOLDS, Terminal, command, environment, run_process
+from tests.cli.test_processes import PATIENCE_S
 from tests.processes.running import scenario_of
 
 
@@ -98,16 +104,6 @@ def test_a_failed_program_fails_a_run_without_assertions(simharness: Terminal) -
     assert [verdict.outcome for verdict in sim.simulate(scenario).verdicts] == ["Fail"]
 
 
-@pytest.mark.parametrize(("outcome", "total"), [("Pass", "1 Pass"), ("Inconclusive", "1 Inconclusive, 1 Pass")])
-def test_an_added_guard_is_printed_unless_it_passes(outcome, total, capsys) -> None:
-    kinds = {"rules_hold": "Pass", "test_applies": outcome}
-    print_verdicts(
-        [Verdict(name="a", kind=kind, parameters={}, outcome=kinds[kind], evidence=()) for kind in kinds],
-        VerdictDetails(),
-    )
-    assert capsys.readouterr().out.endswith(f"verdict      {total}\n")
-
-
 def test_an_argument_that_toml_must_escape() -> None:
     assert tomllib.loads(scenario_text("a:b", ["\x7f"], peers=1, seconds=1))["program"]["args"] == ["\x7f"]
 
@@ -115,3 +111,33 @@ def test_an_argument_that_toml_must_escape() -> None:
 def test_a_time_for_the_debugger_needs_a_peer(simharness: Terminal) -> None:
     said = simharness("run", simharness.write("x.toml", HOLDS), "--at", "3")
     assert (said.code, "--at\nrule: needs --debug" in said.err) == (2, True)
+
+
+@pytest.mark.slow
+def test_the_failure_of_a_program_has_its_own_name(tmp_path: Path) -> None:
+    def run(*words: str, **_: str) -> tuple[int, bytes, str]:
+        done = subprocess.run([sys.executable, "-m", *words], cwd=tmp_path, capture_output=True, check=False)
+        return done.returncode, done.stdout, done.stderr.decode()
+
+    tmp_path.joinpath("app.py").write_text("def main():\n    raise KeyError")
+    result = _run_scenario("--program=app:main", SimpleNamespace(run=run))
+    assert result == ({"a0 no program fails": "Fail"}, "failure      KeyError at app.py:2")
+
+
+def test_ctrl_c_twice_while_programs_run(simharness: Terminal) -> None:
+    """A terminal sends it to all processes of the command. Only the first one speaks, and it cleans up."""
+    simharness.directory.joinpath("idle.py").write_text("import time\ndef main():\n    while True: time.sleep(1)\n")
+    words = command("run", "--program", "idle:main", "--seconds", "10000", "--out", "x")
+    process = subprocess.Popen(
+        words, cwd=simharness.directory, env=environment(), stderr=subprocess.PIPE, text=True, start_new_session=True
+    )
+    events = simharness.directory / ".x.0.partial" / "new" / "events.ndjson"
+    give_up = time.monotonic() + PATIENCE_S
+    while not events.exists() and process.poll() is None and time.monotonic() < give_up:
+        time.sleep(0.02)
+    for _ in range(2):
+        os.killpg(process.pid, signal.SIGINT)
+        time.sleep(0.01)
+    _, err = process.communicate()
+    assert (process.returncode, err) == (130, "interrupted\n")
+    assert {path.name for path in simharness.directory.iterdir()} <= {"idle.py", "__pycache__"}

@@ -8,14 +8,12 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.processes.report.program_report import program_report
-from simharness.processes.report.server_logs import rank_log_lines
 from simharness.report.html.cluster_chart import cluster_chart
-from simharness.report.story.cluster import members_of
-from simharness.report.story.failure_history import History, HistoryRow, Section, cluster_lines, section_lines
-from simharness.report.story.history_builder import failure_history
-from simharness.report.story.run_report import RunReport, failed_check
+from simharness.report.story.failure_history import History, context_lines, section_lines
+from simharness.report.story.run_report import RunReport, failed_checks
 from simharness.report.story.states import SampledStates
-from simharness.report.story.timeline import Timeline
+from simharness.services.cluster_story import ClusterStory
+from simharness.services.server_logs import rank_log_lines
 from simharness.services.shared.service_table import ServiceDecl, ServiceTestDecl
 from simharness.simulator.scenario.assertions import Evidence, Verdict
 from simharness.simulator.scenario.checks import Event, Trace
@@ -53,6 +51,7 @@ def failed_run(*records):
     """Return a run of three replicas and a proxy, whose last event fails the test."""
     services = {"db": ServiceDecl(replicas=3), "proxy": ServiceDecl()}
     scenario = replace(sim.load(ROOT / "scenarios/raft/healthy.toml"), test=ServiceTestDecl(services=services))
+    scenario = replace(scenario, peers=(*scenario.peers, replace(scenario.peers[0], id="test", kind="program")))
     events = numbered(*records)
     last = events[-1]
     cited = Evidence(virtual_time_ns=last.at_ns, event_or_snapshot_ref=f"events.ndjson:{last.number}")
@@ -60,11 +59,12 @@ def failed_run(*records):
     verdict = Verdict(
         name="a0", kind="event_count", parameters=parameters, outcome="Fail", evidence=(cited,), failing=cited
     )
-    return RunReport(Trace(scenario, events), (), (), {}, [failed_check(verdict, events)], last.at_ns, "")
+    trace = Trace(scenario, events)
+    return RunReport(trace, (), (), {}, failed_checks(trace, [verdict]), last.at_ns, "")
 
 
 def history_of(run) -> History:
-    return failure_history(Timeline(run), SampledStates([], {}, run.end_ns), run.first_failure)
+    return ClusterStory(run).history(SampledStates([], {}, run.end_ns), run.first_failure)
 
 
 def error(text, **marks):
@@ -99,7 +99,7 @@ STORY = (
 def test_a_workload_has_its_proof_and_then_faults_leaders_and_logs():
     run = failed_run(*STORY, violation(2, 0, reasons=["it missed 2", "it ended first"]), VERDICT)
     history = history_of(run)
-    assert [run.first_failure.claim, *run.first_failure.report, *cluster_lines(history)] == [
+    assert [run.first_failure.claim, *run.first_failure.report, *context_lines(history)] == [
         "a cycle",
         "proof:",
         "  1. 3.000 s to 3.010 s  c2 at db-1: read(x) -> 1",
@@ -133,14 +133,14 @@ def test_a_leader_that_has_stepped_down_has_no_role():
 def test_a_proof_without_operations_is_told_until_the_end():
     run = failed_run(*STORY, violation(), VERDICT)
     assert (run.first_failure.claim, run.first_failure.report) == ("a cycle", [])
-    assert "  6.000 s  db-3: ERROR after the proof" in cluster_lines(history_of(run))
+    assert "  6.000 s  db-3: ERROR after the proof" in context_lines(history_of(run))
 
 
 def test_another_error_after_a_caught_violation_keeps_its_traceback():
     run = failed_run(*STORY, violation(2), error("KeyError: 7"))
     assert run.first_failure.proof is None
     assert "  Traceback" in run.first_failure.report
-    assert "  2.000 s  db-2: replaces db-1" in cluster_lines(history_of(run))
+    assert "  2.000 s  db-2: replaces db-1" in context_lines(history_of(run))
 
 
 def test_log_lines_replace_the_events_that_led_to_another_error():
@@ -159,12 +159,12 @@ def test_the_first_loss_of_data_ranks_above_nearer_faults():
 
 def test_replicas_that_do_not_talk_are_not_a_cluster():
     run = failed_run(printed(5, "db-1", "ERROR"), error("KeyError: 7"))
-    assert (members_of(run), history_of(run).sections) == ([], [])
+    assert (ClusterStory(run).members, history_of(run).sections) == ([], [])
 
 
 def test_the_timeline_has_a_lane_for_each_member_and_numbers_the_proof():
     run = failed_run(*STORY, violation(2, 0), VERDICT)
-    chart = cluster_chart(run, 0, run.end_ns, width=1_000)
+    chart = cluster_chart(ClusterStory(run), 0, run.end_ns, width=1_000)
     assert [name for _, name in chart.labels] == ["db-1", "db-2", "db-3", "proxy"]
     assert [kind for kind, _ in chart.legend] == ["ok", "refused", "unknown", "fault", "leader"]
     label_y = {bar.text: bar.y for bar in chart.bars}
@@ -175,7 +175,7 @@ def test_the_timeline_has_a_lane_for_each_member_and_numbers_the_proof():
 def test_the_size_of_a_timeline_does_not_grow_with_the_operations():
     reads = [operation(ms, "db-1", ms, ms, {"call": "read"}, {"type": "ok"}) for ms in range(0, 4_000, 2)]
     run = failed_run(*(record for read in reads for record in read), error("KeyError: 7"))
-    assert len(cluster_chart(run, 0, run.end_ns, width=1_000).bars) < 500
+    assert len(cluster_chart(ClusterStory(run), 0, run.end_ns, width=1_000).bars) < 500
 
 
 @pytest.mark.parametrize(
@@ -203,13 +203,6 @@ def test_noise_repeats_and_a_busy_member_do_not_hide_other_lines():
     lines = [line.text for line in rank_log_lines(events, [0])]
     assert lines[:2] == ["became candidate at term 0", "ERROR cannot read the disk"]
     assert lines[2:] == [f"WARN {name} is slow" for name in "abcdefgh"]
-
-
-def test_a_brief_section_drops_whole_rows_and_cuts_no_fault():
-    lost = "back up, " + "term 3 -> 0, " * 9 + "data.x 501 -> null"
-    rows = [HistoryRow(0, 0, "a", lost), *(HistoryRow(rank, 0, "b", "paused", rank=rank) for rank in range(1, 9))]
-    lines = section_lines(Section("faults", rows), 5)
-    assert " ".join(" ".join(lines).split()) == f"faults: 0.000 s a: {lost} 0.000 s b: paused (and 7 more)"
 
 
 STORE = """
