@@ -55,7 +55,7 @@ def test_reports_start_no_process_and_equal_those_of_cold_runs(tmp_path, starts,
     failures, run_here = list[Failure](), ExampleJob.__call__
 
     def with_faults_in_a_worker(job: ExampleJob, kinds):
-        early = _SpeculativeJob(job, at_breakpoints=False, measured_packages=None, uses_snapshots=True, series=0)
+        early = _SpeculativeJob(job, at_breakpoints=False, contexts=[], uses_snapshots=True, series=0)
         return _in_new_processes(early.answer, [0])[0].value if job.planned.faults else run_here(job, kinds)
 
     monkeypatch.setattr(ExampleJob, "__call__", with_faults_in_a_worker)
