@@ -18,7 +18,7 @@ from sphinx.addnodes import pending_xref
 from sphinx.application import Sphinx
 from sphinx.ext.napoleon import Config, GoogleDocstring
 
-from simharness.simulator.scenario.mutations import BaseMutation
+from simharness.simulator.scenario.mutations import Mutation
 
 _OVERVIEW = "reference/api"
 _FULL_NAMES = {name.rpartition(".")[2]: f"simharness.{name}" for name in LISTED}
@@ -43,6 +43,9 @@ _BUILT_BY_THE_HARNESS = (
     "SweepTarget",
     "DiskFullError",
     "SyncFailedError",
+    "Mutation",
+    "NodeFault",
+    "ServiceFault",
 )
 """Classes whose constructor a user does not call. They show their fields in place of a signature."""
 _NAPOLEON = Config(napoleon_use_ivar=True, napoleon_use_rtype=False)
@@ -62,8 +65,7 @@ def _format_type(annotation: ast.expr, module: str) -> str:
         node = getattr(top_level(module).get(name), "node", None)
         is_alias = isinstance(node, ast.Assign) and not isinstance(node.value, ast.Call)
         is_listed = _overview_name(name) in LISTED and find(_overview_name(name)).module == module
-        # `Mutation` would expand to dozens of classes.
-        if not is_alias or is_listed or name == "Mutation":
+        if not is_alias or is_listed:
             return name
         return _format_type(node.value, module)
 
@@ -128,15 +130,23 @@ def _base_names(cls: Definition) -> list[str]:
 
 
 def _inherited_members(cls: Definition) -> list[Definition]:
-    """Return the members that a struct inherits from `BaseMutation` or from private base classes."""
-    if issubclass(getattr(import_module(cls.module), cls.name), BaseMutation):
-        # The classes between a fault and `BaseMutation` add no fields.
-        return top_level(BaseMutation.__module__)[BaseMutation.__name__].members
+    """Return the members that a struct inherits from `Mutation` or from private base classes."""
+    if issubclass(getattr(import_module(cls.module), cls.name), Mutation):
+        # The classes between a fault and `Mutation` add no fields.
+        return top_level(Mutation.__module__)[Mutation.__name__].members
     members = []
     for base in _base_names(cls):
         if base.startswith("_"):
             members += top_level(cls.module)[base].members
     return members
+
+
+def _shown_members(cls: Definition) -> list[Definition]:
+    """Return the members of a class, without those through which the harness drives a fault."""
+    if not issubclass(getattr(import_module(cls.module), cls.name, object), Mutation):
+        return cls.members
+    for_users = ("kind", "at_ns", "drawn_from", "steps", "milder", "describe") if cls.name == "Mutation" else ()
+    return [member for member in cls.members if member.name in for_users or not hasattr(Mutation, member.name)]
 
 
 def _render_definition(item: Definition, module: str = "") -> str:
@@ -150,7 +160,7 @@ def _render_definition(item: Definition, module: str = "") -> str:
         base_notes = [
             _add_links(f"A subclass of `{base}`.") for base in _base_names(item) if _overview_name(base) in LISTED
         ]
-        members = [_render_definition(member) for member in item.members if member.docstring or not signature]
+        members = [_render_definition(member) for member in _shown_members(item) if member.docstring or not signature]
         paragraphs = [*base_notes, *paragraphs, *members]
     elif not isinstance(item.node, ast.FunctionDef):
         kind = "data" if module else "attribute"

@@ -8,7 +8,6 @@ import orjson
 import pytest
 
 import simharness as sim
-from simharness.search.faults.kinds import FAULTS
 from simharness.simulator.bundle.event_encoding import encode_line
 from simharness.simulator.bundle.manifest import Manifest
 from simharness.simulator.engine.execution import MAX_MESSAGES
@@ -16,7 +15,7 @@ from simharness.simulator.engine.records import ENGINE_EVENTS
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.run import run_to_bundle, simulate
 from simharness.simulator.scenario.links import LinkPolicy, RelayDecl
-from simharness.simulator.scenario.mutations import MUTATION_TYPES, kind_of
+from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, SnapshotDecl
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import load, loads
@@ -26,6 +25,7 @@ from simharness.systems.raft.kind import RaftConfig
 from simharness.systems.swim.kind import SwimTable
 from simharness.systems.training.kind_config import TrainingTable
 from tests.documents import ROOT, block, blocks
+from tests.faults import FAULTS, MUTATION_TYPES
 from tests.simulator.checks.registered import ASSERTION_TYPES
 
 SCENARIO = "docs/reference/scenario.md"

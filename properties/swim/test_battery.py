@@ -20,8 +20,10 @@ from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
 from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.faults.network import Heal, LossBurst, Partition
+from simharness.simulator.scenario.faults.relays import RelayPeerConnDown
 from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import Heal, LossBurst, Mutation, Partition, RelayPeerConnDown
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario_files.emit import emit
 from simharness.stateful.strategies import Numbers
 from simharness.support.units import NS_PER_MS, NS_PER_S

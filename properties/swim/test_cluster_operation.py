@@ -17,14 +17,11 @@ import simharness as sim
 from simharness.search.draws.numbers import pick
 from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.mutations import (
-    GiveCommand,
-    LossBurst,
-    Mutation,
-    PeerKill,
-    PeerResurrect,
-    RelayCapacityChange,
-)
+from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.faults.network import LossBurst
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.relays import RelayCapacityChange
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.stateful.strategies import Numbers, peer_ids
 from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import AllAliveAt, NoFlapWhileProbesOk

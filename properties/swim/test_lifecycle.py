@@ -13,7 +13,7 @@ from typing import Any, Final
 import simharness as sim
 from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.mutations import PeerKill
+from simharness.simulator.scenario.faults.peers import PeerKill
 from simharness.stateful.strategies import Numbers, peer_ids
 from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions.true_views import ViewsAreTrue

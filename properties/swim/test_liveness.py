@@ -13,7 +13,9 @@ from typing import Any, Final
 import simharness as sim
 from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.mutations import Heal, LatencySpike, Mutation, Partition, PeerKill, PeerSlow
+from simharness.simulator.scenario.faults.network import Heal, LatencySpike, Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerSlow
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.stateful.strategies import Numbers, peer_ids
 from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import AllAliveThroughout, PeerDetectedDeadWithin

@@ -12,7 +12,9 @@ from collections.abc import Iterator
 import simharness as sim
 from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.mutations import Heal, Mutation, Partition, PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.network import Heal, Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation  # noqa: TC001  # its module is loaded anyway
 from simharness.stateful.strategies import Numbers, peer_ids
 from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import ConvergenceAfter, DeadPeerResurrectsWithin

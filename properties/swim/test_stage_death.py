@@ -13,8 +13,8 @@ from typing import Any, Final
 import simharness as sim
 from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.faults.peers import WorkerExit
 from simharness.simulator.scenario.links import LinkPolicy
-from simharness.simulator.scenario.mutations import WorkerExit
 from simharness.simulator.scenario.scenario import MeshDecl, SnapshotDecl
 from simharness.stateful.strategies import Numbers
 from simharness.support.units import NS_PER_MS

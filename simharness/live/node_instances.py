@@ -18,7 +18,9 @@ from typing import NamedTuple
 
 from simharness.live.channel import StartCommand
 from simharness.live.node_handle import NodeHandle
-from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerPause, PeerResurrect, RelayBoot, RelayKill
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerPause, PeerResurrect
+from simharness.simulator.scenario.faults.relays import RelayBoot, RelayKill
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
 
 

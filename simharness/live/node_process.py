@@ -31,7 +31,9 @@ from simharness.live.datagrams import MAX_DATAGRAM, Envelope, UdpSocket, sign, u
 from simharness.simulator.network.in_flight import InFlight
 from simharness.simulator.network.link_network import LinkNetwork, Relayed
 from simharness.simulator.network.results import Arrive, Drop, Notice, SendOutcome
-from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, RelayKill
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.relays import RelayKill
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.support.errors import EngineAbort
 from simharness.support.units import NS_PER_S
 

@@ -47,7 +47,9 @@ from simharness.simulator.hosts.host import (
 from simharness.simulator.hosts.kind import Kind, describe_invalid_host
 from simharness.simulator.network.results import Arrive, DropReason
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.mutations import Mutation, Partition, PeerPause, PeerSlow
+from simharness.simulator.scenario.faults.network import Partition
+from simharness.simulator.scenario.faults.peers import PeerPause, PeerSlow
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.support.errors import EngineAbort
 

@@ -9,7 +9,8 @@ from simharness.live.datagrams import Envelope
 from simharness.live.node_process import NodeProcess
 from simharness.simulator.network.network_events import relay_dequeue, relay_drop, relay_enqueue
 from simharness.simulator.network.results import DropReason
-from simharness.simulator.scenario.mutations import Mutation, RelayBoot, RelayCapacityChange
+from simharness.simulator.scenario.faults.relays import RelayBoot, RelayCapacityChange
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.support.units import transmission_ns
 
 

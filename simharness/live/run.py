@@ -24,7 +24,8 @@ from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.run import facts_of
 from simharness.simulator.scenario.assertions import ReplayingAssertion, Verdict
-from simharness.simulator.scenario.mutations import Mutation, PeerResurrect, kind_of
+from simharness.simulator.scenario.faults.peers import PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import Loaded

@@ -8,10 +8,19 @@ PLUGIN = Plugin(
         "executable": "simharness.processes.executable.kind:KIND",
     },
     assertions={"stalls_occur": "simharness.processes.faults.stalls_occur:StallsOccur"},
+    faults={
+        "stall": "simharness.processes.faults.delays:Stall",
+        "connection_reset": "simharness.processes.faults.sockets:ConnectionReset",
+        "connection_drop": "simharness.processes.faults.sockets:ConnectionDrop",
+        "dns_failure": "simharness.processes.faults.sockets:DnsFailure",
+        "dns_delay": "simharness.processes.faults.sockets:DnsDelay",
+        "slow_disk": "simharness.processes.faults.delays:SlowDisk",
+    },
     hooks={
         "decode_event": "simharness.processes.shared.program_events:untagged",
         "coverage": "simharness.processes.coverage:add_coverage",
         "failure": "simharness.processes.report.failure:refine_failure",
+        "fault_timing": "simharness.processes.faults.timing:ProgramTiming",
         "job_context": "simharness.processes.host.measured_coverage:CoverageOfJobs",
     },
 )

@@ -32,7 +32,6 @@ from simharness.search.declared_assertions import Declared, bind_assertions, dea
 from simharness.search.draws._hypothesis import Draws, draw_from, encode_choices, shrink_choices
 from simharness.search.example.step import Replayed
 from simharness.search.faults.allowed import Faults
-from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.milder_faults import milder_faults, narrower_faults, smaller_values
 from simharness.search.faults.state import FaultState
 from simharness.search.shrink import passes, plan_steps
@@ -44,16 +43,11 @@ from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.rng.streams import Stream
 from simharness.simulator.run import kinds_of
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.mutations import (
-    Mutation,
-    PeerKill,
-    RelayCapacityChange,
-    Stall,
-    Triggered,
-    kind_of,
-    mutation_of,
-)
+from simharness.simulator.scenario.faults.peers import PeerKill
+from simharness.simulator.scenario.faults.relays import RelayCapacityChange
+from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits, faults_of
+from simharness.simulator.scenario.triggers import Triggered, mutation_of
 from simharness.support.units import U63_MAX
 
 
@@ -159,10 +153,14 @@ class DrawnOrigin(Origin):
                 return False
             if is_original:  # Hypothesis starts with the example that is known to fail
                 return True
-            return is_simpler() and any(map(accept, _with_earlier_faults(candidate)))
+            return is_simpler() and any(map(accept, self.for_simpler_values(candidate)))
 
         step_choices = [choice for step in self.steps for choice in step.choices]
         shrink_choices((*self.choices, *step_choices), fails)
+
+    def for_simpler_values(self, candidate: Candidate) -> Iterator[Candidate]:
+        """Yield a candidate with simpler drawn values. A subclass may add variants whose faults suit those values better."""
+        yield candidate
 
     def _draw_candidate(self, scenario: Scenario, draws: Draws) -> Candidate | None:
         """Draw a base and then the steps' values, keeping the rule faults. Return None if that is invalid."""
@@ -232,7 +230,7 @@ class DrawnOrigin(Origin):
             return False
         state = FaultState(scenario, kinds_of(scenario, KINDS), self.faults.peers)
         for mutation in scenario.mutations:
-            if isinstance(mutation, PeerKill) and not FAULTS[kind_of(mutation)].possible(state):
+            if isinstance(mutation, PeerKill) and not PeerKill.is_possible(state):
                 return False
             state.follow(mutation)
         return True
@@ -285,20 +283,6 @@ class DrawnOrigin(Origin):
         for nth in passes.event_numbers(scenario):
             for earlier in dict.fromkeys((1, (nth + 1) // 2, max(1, nth - 1))):
                 yield passes.renumber_triggers(scenario, {nth: earlier})
-
-
-def _with_earlier_faults(candidate: Candidate) -> Iterator[Candidate]:
-    """Yield the candidate and, for a service test, a variant whose faults hit the first matching request.
-
-    With simpler values the test may send fewer requests, so a fault on a later one would never fire.
-    """
-    yield candidate
-    scenario = candidate.scenario
-    if scenario.test is not None:
-        # A stall that follows the first reply is too late for the first request.
-        has_stall = any(isinstance(entry.mutation, Stall) for entry in scenario.triggered)
-        earlier = next(passes.after_requests(scenario), scenario) if has_stall else scenario
-        yield candidate._replace(scenario=passes.at_first_visits(earlier))
 
 
 def _timing(base: Scenario) -> tuple[int, ...]:

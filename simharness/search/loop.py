@@ -19,7 +19,6 @@ from simharness.search import session_options
 from simharness.search.distinct_failures import DistinctFailures, goes_on_after
 from simharness.search.failures import Failure
 from simharness.search.faults.allowed import ENDS, Faults
-from simharness.search.faults.kinds import FAULTS
 from simharness.search.judge import Judge
 from simharness.search.options import DEFAULT_MAX_EXAMPLES, Options, Resumed
 from simharness.search.result import SearchResult
@@ -27,6 +26,7 @@ from simharness.search.session_options import Session
 from simharness.search.settings import OwnSettings, SearchSettings, choose_settings
 from simharness.search.shrink.origin import Provenance
 from simharness.simulator.engine.execution import Limits
+from simharness.simulator.plugins.fault_classes import is_fault_kind
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import ArgumentError
@@ -224,7 +224,7 @@ class Searchable(ABC):
         if self.faults.is_default:
             return counters
         # A test opts out of some faults by requiring others. Requiring only events is not enough.
-        if any(counter in FAULTS for counter in counters):
+        if any(map(is_fault_kind, counters)):
             return counters
 
         # Repairs such as `heal` do not count: the quiet phase adds them to any scenario.

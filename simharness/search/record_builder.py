@@ -9,12 +9,12 @@ from simharness.search.distinct_failures import is_expected
 from simharness.search.failure_paths import folder
 from simharness.search.failures import Failure
 from simharness.search.faults.allowed import ENDS
-from simharness.search.faults.kinds import FAULTS
 from simharness.search.result import SearchResult
 from simharness.search.result_record import FailureRecord, ResultRecord, SearchVerdict
 from simharness.search.session_options import Session
 from simharness.simulator.checks.typo_hint import remark
 from simharness.simulator.engine.records import ENGINE_EVENTS
+from simharness.simulator.plugins.fault_classes import is_fault_kind
 from simharness.simulator.plugins.overrides import option_warnings
 from simharness.simulator.plugins.registry import KINDS
 from simharness.support.safe_repr import printable
@@ -81,7 +81,7 @@ def _fault_counts(result: SearchResult, possible_faults: list[str]) -> dict[str,
     """Count how often each fault kind had an effect, including possible kinds that never did."""
     # The quiet phase adds repairs such as `heal` to any scenario. Show only those that the test names.
     unnamed_repairs = ENDS.difference(result.named_faults, result.requires)
-    effective = [kind for kind in FAULTS if result.counters[kind] and kind not in unnamed_repairs]
+    effective = [kind for kind in +result.counters if is_fault_kind(kind) and kind not in unnamed_repairs]
     return {kind: result.counters[kind] for kind in sorted({*possible_faults, *effective})}
 
 

@@ -3,8 +3,6 @@
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-import msgspec
-
 from simharness.processes.shared.interactions import interaction_of
 from simharness.processes.shared.service_events import (
     EVENTS_READ,
@@ -17,7 +15,7 @@ from simharness.search.coverage.counters import RunCoverage
 from simharness.search.coverage.goals import Goal, GoalKind, Goals
 from simharness.simulator.engine.records import ENGINE_EVENTS, EventRecord, MutationRecord, Record
 from simharness.simulator.run import Run
-from simharness.simulator.scenario.mutations import Mutation
+from simharness.simulator.scenario.faults.custom import read_mutation
 from simharness.support.units import U64_MAX
 
 
@@ -25,7 +23,7 @@ def add_coverage(records: Sequence[Record], coverage: RunCoverage) -> None:
     """Implement the hook `coverage`."""
     events = (record.event for record in records if type(record) is EventRecord and record.host_id == TEST_PEER)
     injected = [event["fault"] for event in events if event["kind"] == FAULT_INJECTED]
-    coverage.by_hand += [msgspec.convert(fault, Mutation) for fault in injected]
+    coverage.by_hand += map(read_mutation, injected)
     for block in blocks_of(records):
         coverage.blocks.append(range(block.began_ns, block.ended_ns))
         # A reset of an idle connection leaves a record, and so does a restart of an idle service. But they have tested nothing.

@@ -1,11 +1,12 @@
 """Connect the table `[test]` to the core; see `DriverKind`. `simharness check` loads this module, so it imports little."""
 
-from collections.abc import Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from simharness.processes.shared.interactions import Site
+from simharness.processes.faults.delays import Stall
+from simharness.processes.shared.interactions import Site, site_of
 from simharness.processes.shared.service_events import TEST_PEER, TEST_REJECTED, Rejection
 from simharness.services.faults.fault_blocks import forbidden_faults
 from simharness.services.goals import GOAL_MESSAGES
@@ -14,7 +15,7 @@ from simharness.services.scenario_file.runner_settings import is_test_peer, with
 from simharness.services.shared.service_table import ServiceTestDecl, table_of
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.driver_kind import Driver, DriverKind
-from simharness.simulator.scenario.mutations import Stall, as_table
+from simharness.simulator.scenario.mutations import as_table
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario
 
 if TYPE_CHECKING:
@@ -38,6 +39,7 @@ _REJECTION_NOTES: Final[Mapping[str, str]] = {
 
 class _ServiceDriverKind(DriverKind):
     Table = ServiceTestDecl
+    Site = Site
     peer = TEST_PEER
     rejection_event = TEST_REJECTED
     rejection_notes = _REJECTION_NOTES
@@ -68,8 +70,13 @@ class _ServiceDriverKind(DriverKind):
     def groups(self, scenario: Scenario) -> Mapping[str, str]:
         return table_of(scenario).service_by_peer()
 
-    def fault_sites(self, scenario: Scenario) -> tuple[Site, ...]:
-        sites = [fault.after.site.listed for fault in scenario.triggered if fault.after.site]
+    def with_simpler_sites(self, scenario: Scenario) -> Iterable[Scenario]:
+        from simharness.services.faults.simpler_sites import after_requests  # noqa: PLC0415  # slow to import
+
+        return after_requests(scenario)
+
+    def fault_sites(self, scenario: Scenario) -> tuple[Hashable, ...]:
+        sites = [site.listed for fault in scenario.triggered if (site := site_of(fault.after))]
         if table_of(scenario).max_stall_ns is not None:
             stalls = [fault for fault in scenario.mutations if isinstance(fault, Stall)]
             sites += [Site.of_line(stall.peer, stall.line) for stall in stalls if stall.line]

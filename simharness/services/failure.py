@@ -6,12 +6,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from simharness.processes.faults.delays import Stall
 from simharness.search.failures import Failure
 from simharness.search.verdict_failure import FailedRun
 from simharness.services.consistency.findings.trial_failure import trial_failure
 from simharness.services.shared.service_table import DEFAULT_STALL_MS, TEST_ARGUMENT, table_of
-from simharness.simulator.scenario.mutations import Stall, mutation_of
 from simharness.simulator.scenario.scenario import Scenario, faults_of
+from simharness.simulator.scenario.triggers import mutation_of
 from simharness.support.units import NS_PER_MS
 
 _MISSING_IN_PEER: Final = (

@@ -10,10 +10,10 @@ from typing import Final
 
 import msgspec
 
+from simharness.processes.outages import MAX_SHORT_NS
 from simharness.services.consistency.trial_list import ConsistencyCoverage
 from simharness.services.faults.fault_list import EntryStatus, FaultList
 from simharness.services.faults.fault_variant import FaultVariant
-from simharness.services.faults.long_faults import MAX_SHORT_NS
 from simharness.support.safe_repr import counted, printable
 from simharness.support.units import NS_PER_MS
 

@@ -21,6 +21,7 @@ from collections.abc import Mapping
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from simharness.processes.shared.interactions import site_of
 from simharness.search import session_options
 from simharness.search.judge_run import run_example
 from simharness.search.known_failure_update import OutdatedError, choices_of, nearest, redrawn
@@ -33,8 +34,9 @@ from simharness.services.faults.long_faults import timeout_ns
 from simharness.services.faults.variant_faults import peers_with_power_loss
 from simharness.services.shared.service_table import ServiceTestDecl, table_of
 from simharness.simulator.engine.execution import Limits
-from simharness.simulator.scenario.mutations import RECORDER, ProcessSignal, Restart, Triggered
+from simharness.simulator.scenario.faults.peers import ProcessSignal, Restart
 from simharness.simulator.scenario.scenario import Scenario, faults_of
+from simharness.simulator.scenario.triggers import RECORDER, Triggered
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 
@@ -139,7 +141,7 @@ def _update_power_cut(entry: Triggered, current: Scenario) -> Triggered:
     if not isinstance(fault, Restart):
         return entry
     service_of = table_of(current).service_by_peer()
-    site = entry.after.site
+    site = site_of(entry.after)
     targets = [site.service if site and peer == RECORDER else service_of.get(peer) for peer in fault.peers]
     services_with_power_loss = [service_of.get(peer) for peer in peers_with_power_loss(current)]
     if all(service in services_with_power_loss for service in targets):
@@ -150,7 +152,7 @@ def _update_power_cut(entry: Triggered, current: Scenario) -> Triggered:
 def _update_grace(entry: Triggered, saved: ServiceTestDecl, current: ServiceTestDecl) -> Triggered:
     """Give a stop signal the grace period of its service, if that has changed."""
     fault = entry.mutation
-    site = entry.after.site
+    site = site_of(entry.after)
     if not isinstance(fault, ProcessSignal):
         return entry
     # `RECORDER` stands for the sender of the triggering message, which belongs to `site.service`.

@@ -32,12 +32,11 @@ from simharness.simulator.hosts.host import (
 from simharness.simulator.hosts.kind import (
     Kind,
     PeerFacts,
-    accepted_mutations,
     describe_invalid_host,
     describe_invalid_kind,
 )
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.mutations import PeerSlow
+from simharness.simulator.scenario.faults.peers import PeerSlow
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.simulator.scenario_files.kind_config import resolve_config
 from simharness.support import canonical_json
@@ -149,7 +148,7 @@ class HostKindConformance:
             st.builds(TimerFired, st.integers(0, 7)),
             st.builds(SendFailed, other_peers, st.just("lossy")),
         )
-        if PeerSlow.kind in accepted_mutations(self.kind):
+        if PeerSlow.is_accepted_by(self.kind):
             arriving = st.one_of(arriving, st.builds(SlowedDown, st.sampled_from((100, 50, 300, 2_000))))
         gaps_ns = st.sampled_from((0, 1, self.tick_period_ns))
         return st.lists(st.tuples(gaps_ns, arriving), max_size=12)

@@ -36,8 +36,10 @@ from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.checks.templates import Facts
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.mutations import Mutation, Restart, Triggered, kind_of, mutation_of
+from simharness.simulator.scenario.faults.peers import Restart
+from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario, faults_of
+from simharness.simulator.scenario.triggers import Triggered, mutation_of
 from simharness.simulator.scenario_files.emit import emit
 from simharness.stateful.machine_example import Property
 from simharness.stateful.steps.rules_hold import RulesHold

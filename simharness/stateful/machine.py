@@ -34,7 +34,7 @@ from simharness.search.draws.numbers import pick
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.effects import Effects
-from simharness.search.faults.kinds import FAULTS
+from simharness.search.faults.strategies import faults_of_kind
 from simharness.search.judge import Judge
 from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
 from simharness.search.options import DEFAULT_MAX_EXAMPLES
@@ -42,17 +42,12 @@ from simharness.search.settings import DEFAULT_MAX_STEPS, SettingError
 from simharness.search.verdict_failure import failure_from_verdicts
 from simharness.simulator.hosts.host import Answer
 from simharness.simulator.hosts.kind import Kind
-from simharness.simulator.plugins import registry
+from simharness.simulator.plugins import fault_classes, registry
 from simharness.simulator.run import load
-from simharness.simulator.scenario.mutations import (
-    FAULT_TYPES,
-    GiveCommand,
-    LastingFault,
-    Mutation,
-    Triggered,
-    to_toml_value,
-)
+from simharness.simulator.scenario.faults.command import GiveCommand, to_toml_value
+from simharness.simulator.scenario.mutations import LastingFault, Mutation
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.triggers import Triggered
 from simharness.stateful import _hypothesis
 from simharness.stateful._hypothesis import Rules, rules_of
 from simharness.stateful.can_fail import can_fail
@@ -105,8 +100,9 @@ def _lengths_ms(allowed: Faults) -> st.SearchStrategy[int]:
     return allowed.duration_ms if allowed.is_limited else _NO_SCHEDULED_END | allowed.duration_ms
 
 
-def _make_fault_rule(kind: str) -> Any:
-    """Return the rule that injects faults of one kind."""
+@cache
+def _fault_rule(kind: str) -> Any:
+    """Return the rule that injects faults of one kind. A subclass may override it."""
 
     def inject(self: "SimulationMachine", fault: Mutation, lasts_ms: int = 0) -> None:
         self.inject(fault, lasts_ms)
@@ -114,13 +110,15 @@ def _make_fault_rule(kind: str) -> Any:
     inject.__name__ = kind
     inject.__doc__ = f"Inject a `{kind}` now (§5.5)."
     fault = _from_machine(
-        lambda machine: FAULTS[kind].draws(machine.faults, machine.run.fault_state, machine.run.now_ns)
+        lambda machine: faults_of_kind(kind, machine.faults, machine.run.fault_state, machine.run.now_ns)
     )
-    if not issubclass(FAULT_TYPES[kind], LastingFault):
+    if not issubclass(fault_classes.fault_class(kind), LastingFault):
         as_rule: Any = rule(fault=fault)
     else:
         as_rule = rule(fault=fault, lasts_ms=_from_machine(lambda machine: _lengths_ms(machine.faults)))
-    when_allowed = precondition(lambda self: self._stepper.injector.has_fault_rules and self.may(FAULT_TYPES[kind]))
+    when_allowed = precondition(
+        lambda self: self._stepper.injector.has_fault_rules and self.may(fault_classes.fault_class(kind))
+    )
     return when_allowed(as_rule(inject))
 
 
@@ -187,6 +185,8 @@ class SimulationMachine(RuleBasedStateMachine):
     """Receives the finished example. `machine_search.py` sets it on each machine of a search."""
     _parts = Rules([], [], [])
     """All rules and invariants of the class, including the built-in ones."""
+    _fault_rule_names: tuple[str, ...] = tuple(fault_classes.CORE_FAULTS)
+    """The kinds of the core, and the other kinds that this class or a base class allows."""
     _user_functions: tuple[Callable[..., Any], ...] = ()
     """The rules, invariants and `teardown` that a user wrote."""
 
@@ -216,7 +216,9 @@ class SimulationMachine(RuleBasedStateMachine):
     @classmethod
     def _select_fault_rules(cls) -> None:
         """Enable the built-in rules that `faults` allows, and set the others to None. Keep overrides."""
-        for kind, built_in_rule in _FAULT_RULES.items():
+        cls._fault_rule_names = tuple(dict.fromkeys((*cls._fault_rule_names, *cls.faults.kinds)))
+        for kind in cls._fault_rule_names:
+            built_in_rule = _fault_rule(kind)
             if getattr(cls, kind, None) in (None, built_in_rule):
                 setattr(cls, kind, built_in_rule if kind in cls.faults.kinds else None)
         if cls.after_event in (None, _AFTER_EVENT):
@@ -381,7 +383,7 @@ class SimulationMachine(RuleBasedStateMachine):
             is_allowed = self._example.pace.allows(kind) and not self._stepper.is_after_step
         if self.now_ns < self.faults.from_ns:
             return False
-        return is_allowed and FAULTS[kind].possible(self.run.fault_state)
+        return is_allowed and fault_class.is_possible(self.run.fault_state)
 
     def inject(self, fault: Mutation | Triggered, lasts_ms: int = 0) -> None:
         """Inject a fault dated now or later, from a rule. A lasting fault ends after `lasts_ms`; 0 leaves its end to other rules.
@@ -461,7 +463,9 @@ class SimulationMachine(RuleBasedStateMachine):
             limits=limits_of(self),
             factory=cls,
             claims=self._own_claims(),
-            has_own_fault_rules=any(getattr(cls, kind) not in (None, _FAULT_RULES[kind]) for kind in FAULTS),
+            has_own_fault_rules=any(
+                getattr(cls, kind) not in (None, _fault_rule(kind)) for kind in cls._fault_rule_names
+            ),
             has_own_may=cls.may is not SimulationMachine.may,
         )
         self._example = example = MachineExample(self, setup, self._steps, draws)
@@ -502,11 +506,7 @@ class SimulationMachine(RuleBasedStateMachine):
         """
 
     @precondition(lambda self: self._kinds_after_event)
-    @rule(
-        fault=_from_machine(
-            lambda self: triggered(self._kinds_after_event, self.faults, self.run.fault_state, self.run)
-        )
-    )
+    @rule(fault=_from_machine(lambda self: self._triggered_faults))
     def after_event(self, fault: tuple[Triggered, ...]) -> None:
         """Inject a fault that follows an event.
 
@@ -517,9 +517,16 @@ class SimulationMachine(RuleBasedStateMachine):
         self.run.inject_after(*fault)
 
     @property
+    def _triggered_faults(self) -> st.SearchStrategy[tuple[Triggered, ...]]:
+        restart_events = () if self._example is None else self._example.timing.restart_events
+        return triggered(self._kinds_after_event, self.faults, self.run.fault_state, self.run, restart_events)
+
+    @property
     def _kinds_after_event(self) -> tuple[str, ...]:
         """The fault kinds that an event may trigger now."""
-        return tuple([kind for kind in self._stepper.injector.kinds_after_event() if self.may(FAULT_TYPES[kind])])
+        return tuple(
+            [kind for kind in self._stepper.injector.kinds_after_event() if self.may(fault_classes.fault_class(kind))]
+        )
 
     @invariant(check_during_init=True)
     def assertions_hold(self) -> None:
@@ -595,8 +602,6 @@ def _is_built_in(function: Callable[..., Any]) -> bool:
 
 (_BEGIN,) = rules_of(SimulationMachine).initializers
 _AFTER_EVENT: Final = SimulationMachine.after_event
-_FAULT_RULES: Final = {kind: _make_fault_rule(kind) for kind in FAULTS}
-"""A rule for each fault kind. A subclass may override them."""
 
 
 def property_named(name: str) -> type[SimulationMachine]:

@@ -21,7 +21,6 @@ from hypothesis import strategies as st
 from hypothesis.errors import UnsatisfiedAssumption
 from msgspec.structs import replace
 
-from simharness.processes.faults.while_working import is_one_program, let_program_end
 from simharness.search.coverage.counters import needs_observer
 from simharness.search.coverage.goals import CLAIM, EFFECT, LEADER, Goal, GoalKind, Goals
 from simharness.search.coverage.vacuity import add_goals, goals_of_faults
@@ -31,17 +30,19 @@ from simharness.search.example.simulation import Simulation
 from simharness.search.example.step import StepError, is_step_error
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.effects import Effects
-from simharness.search.faults.kinds import FAULTS, suited_to
+from simharness.search.faults.kinds import suited_to
 from simharness.search.faults.state import FaultState
 from simharness.search.judge import Judge
 from simharness.search.judge_run import Example, run_example
 from simharness.search.loop import RUNS_TWICE
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.plugins.fault_classes import is_fault_kind
 from simharness.simulator.run import kinds_of
 from simharness.simulator.scenario.assertions import worst_outcome
-from simharness.simulator.scenario.mutations import kind_of, mutation_of
+from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario.scenario import Scenario, faults_of
+from simharness.simulator.scenario.triggers import mutation_of
 from simharness.stateful import _hypothesis
 from simharness.stateful.fault_injectors.policy import Policy
 from simharness.stateful.hypothesis_loop import Keep, hand_over
@@ -107,6 +108,7 @@ class MachineExample:
             rule = "has no effect in a property with its own `may` or its own fault rules. Remove one of them"
             raise ArgumentError("sim.faults(leader)", rule)
         self._policy = Policy.draw(draws, allowed, self.base, may_skip_rules=not is_limited)
+        self.timing = self._policy.timing
         self._runs_twice = draws(RUNS_TWICE)
         steps.draw_rules(draws)
         max_ms = machine.max_duration_ms
@@ -122,16 +124,16 @@ class MachineExample:
     @property
     def observer(self) -> Effects | None:
         """The run's observer, or None if nothing needs one. Observing slows down every message."""
-        kinds = (*self._policy.kinds, *[kind for kind in self._scripted_kinds if kind in FAULTS])
+        kinds = (*self._policy.kinds, *self._scripted_kinds)
         is_needed = self._policy.has_plan or needs_observer(kinds)
         return self._effects if is_needed or self._machine.quiet_ms or self._steps.user_functions else None
 
     @property
-    def _runs_until_program_ends(self) -> bool:
-        """Whether a single program may outlast the scenario, because no check depends on the duration."""
+    def _runs_until_hosts_end(self) -> bool:
+        """Whether the hosts may outlast the scenario, because no check depends on the duration."""
         machine = self._machine
         has_claims = machine.assertions or self._steps.user_functions
-        return is_one_program(self.base) and machine.max_duration_ms is None and not (machine.quiet_ms or has_claims)
+        return self.timing.can_wait_for_end and machine.max_duration_ms is None and not (machine.quiet_ms or has_claims)
 
     def start(self, stepper: TimeStepper, draws: Draws) -> None:
         """Give a new run of `base` its fault injector."""
@@ -165,7 +167,7 @@ class MachineExample:
 
     def _initial_goals(self, state: FaultState) -> Goals:
         goals = goals_of_faults(self._machine.faults, state)
-        if any(kind in FAULTS for kind in self._scripted_kinds):
+        if any(map(is_fault_kind, self._scripted_kinds)):
             goals[EFFECT] = False  # some fault must disturb the system
         for name in self._setup.claims:
             goals[Goal(GoalKind.STEP, name)] = False  # each function that can fail must run
@@ -199,8 +201,8 @@ class MachineExample:
         # A scenario's own duration is always used up, whereas `max_duration_ms` is only a limit.
         stepper.advance(self.last_ns if self._machine.max_duration_ms is None else 0)
         stepper.finish(self._machine.quiet_ms)
-        if self._runs_until_program_ends:
-            let_program_end(stepper.run)
+        if self._runs_until_hosts_end:
+            self.timing.wait_for_end(stepper.run)
         self._steps.take_last_steps()
 
     def _conclude(self, stepper: TimeStepper, error: BaseException | None, judge: Judge | Keep) -> None:
@@ -280,7 +282,7 @@ class MachineExample:
             base=self.base,
             durations_ms=(machine.max_duration_ms, machine.quiet_ms),
             faults=replace(machine.faults, kinds=rule_fault_kinds),
-            is_whole=machine.max_duration_ms is None and not self._runs_until_program_ends,
+            is_whole=machine.max_duration_ms is None and not self._runs_until_hosts_end,
             quiet_from_ns=None if stepper is None else stepper.run.quiet_from_ns,
             factory=self._setup.factory,
             steps=tuple(self._steps.taken),

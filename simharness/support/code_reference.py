@@ -73,23 +73,28 @@ def reference_of(function: Callable[..., Any]) -> str:
     Raises:
         TypeError: If it is defined inside another function, where no reference can name it.
     """
-    from pathlib import Path  # noqa: PLC0415  # slow to import
-
     if "<" in function.__qualname__:  # `<locals>` or `<lambda>`
         raise TypeError(
             f"{function.__qualname__} must be defined at the top level of its module, so that a scenario file can name it"
         )
-    file = Path(inspect.getfile(function))
+    return reference_to(function.__module__, function.__qualname__, inspect.getfile(function))
+
+
+def reference_to(module: str, name: str, module_file: str | None) -> str:
+    """Return the reference with which another process in this working directory finds a name of a module."""
+    from pathlib import Path  # noqa: PLC0415  # slow to import
+
+    file = Path(module_file or "")
     cwd = Path.cwd()
     if file.is_relative_to(cwd) and file.name != "__init__.py":
         # Another process may lack our additions to `sys.path`. So use the file's path, unless the
         # module can be imported from the working directory or from `site-packages`.
-        module_path = function.__module__.replace(".", "/")
+        module_path = module.replace(".", "/")
         roots = [cwd, *[Path(entry) for entry in sys.path[1:] if "site-packages" in entry]]
         is_importable = any(file.with_suffix("") == root.joinpath(module_path) for root in roots)
         if not is_importable:
-            return f"{file.relative_to(cwd).as_posix()}:{function.__qualname__}"
-    return f"{function.__module__}:{function.__qualname__}"
+            return f"{file.relative_to(cwd).as_posix()}:{name}"
+    return f"{module}:{name}"
 
 
 def _load_file(name: str) -> ModuleType:

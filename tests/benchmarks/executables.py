@@ -14,7 +14,9 @@ from typing import Any, Final, NamedTuple
 from properties.real.libraries.etcd import MEMBERS, member
 from properties.real.libraries.postgresql import postgres
 from properties.real.libraries.servers import REDIS, SENTINEL_GROUP
-from simharness.simulator.scenario.mutations import Heal, Mutation, Partition, PeerResurrect, ProcessExit
+from simharness.simulator.scenario.faults.network import Heal, Partition
+from simharness.simulator.scenario.faults.peers import PeerResurrect, ProcessExit
+from simharness.simulator.scenario.mutations import Mutation
 from tests.benchmarks.searches import processor_seconds
 from tests.processes.executable.support import python, run
 from tests.processes.running import S

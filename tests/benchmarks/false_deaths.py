@@ -16,7 +16,8 @@ import msgspec
 from simharness.simulator.engine.records import EventRecord, MutationRecord, Record
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import engine_for
-from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation  # noqa: TC001  # its module is loaded anyway
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.emit import emit
 from simharness.stateful.strategies import peer_ids

@@ -9,8 +9,10 @@ import msgspec
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
+from simharness.simulator.scenario.faults.network import LossBurst
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerPause, PeerResurrect
 from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import LossBurst, Mutation, PeerKill, PeerPause, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.stateful.strategies import peer_ids
 from simharness.support.units import NS_PER_S
 from simharness.systems.swim.strategies import swim_cluster

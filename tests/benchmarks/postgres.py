@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from properties.real.libraries.postgresql import postgres
-from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from tests.benchmarks.measuring import Spread, ratio
 from tests.benchmarks.searches import processor_seconds
 from tests.processes.executable.postgres import real_directory, run_real, run_with_power_cuts

@@ -16,7 +16,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from simharness.simulator.run import engine_for
-from simharness.simulator.scenario.mutations import Heal, Partition, Restart
+from simharness.simulator.scenario.faults.network import Heal, Partition
+from simharness.simulator.scenario.faults.peers import Restart
 from tests.benchmarks.meshes import KINDS, Dropped
 from tests.benchmarks.searches import process_family, processor_seconds
 from tests.processes.running import LINK, S, run, scenario_of

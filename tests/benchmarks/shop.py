@@ -31,8 +31,9 @@ import pytest
 from simharness.search import session_options
 from simharness.search.shrink.passes import faults_with_ends
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.scenario.mutations import kind_of, mutation_of
+from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario.scenario import faults_of
+from simharness.simulator.scenario.triggers import mutation_of
 from simharness.simulator.scenario_files.loader import load
 from tests.benchmarks.searches import processor_seconds
 

@@ -4,7 +4,7 @@ import pytest
 
 from simharness.processes.host import workload
 from simharness.processes.host.workload import Workload
-from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from simharness.support.errors import EngineAbort
 from simharness.support.run_context.progress import listening
 from tests.processes.running import S

@@ -11,7 +11,7 @@ import pytest
 
 from simharness.processes.program.template_process import TemplateKey, warm_template
 from simharness.processes.shared.module_search import imports_of
-from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from simharness.support.errors import EngineAbort
 from tests.documents import ROOT
 from tests.processes.running import S, run, run_scenario, scenario_of

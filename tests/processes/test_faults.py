@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from simharness import EventCount, SimulationMachine, fault, faults, ints, links, meshes
-from simharness.simulator.scenario.mutations import Heal, Partition, PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.network import Heal, Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from tests.processes.running import S, run
 
 

@@ -3,8 +3,10 @@
 import pytest
 
 import simharness as sim
+from simharness.processes.faults.sockets import DnsFailure
 from simharness.search.options import Profile
-from simharness.simulator.scenario.mutations import DiskCrash, DiskFull, DiskSyncFailure, DnsFailure, Restart
+from simharness.simulator.scenario.faults.disks import DiskCrash, DiskFull, DiskSyncFailure
+from simharness.simulator.scenario.faults.peers import Restart
 from tests.processes.running import MS, S, run
 from tests.stateful.running import explore
 

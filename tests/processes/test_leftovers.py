@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation
 from tests.documents import ROOT
 from tests.processes.running import MS, run
 

@@ -7,8 +7,9 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from simharness.processes.faults.delays import Stall
 from simharness.processes.program.guest.sqlite import _first_vfs
-from simharness.simulator.scenario.mutations import PeerPause, Stall
+from simharness.simulator.scenario.faults.peers import PeerPause
 from tests.processes.running import MS, S
 from tests.processes.runtimes import Run
 

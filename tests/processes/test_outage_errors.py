@@ -13,7 +13,6 @@ from urllib.error import HTTPError, URLError
 
 import pytest
 
-from simharness.processes.faults.outages import Outages
 from simharness.processes.guest.outage_errors import (
     declare_outage_errors,
     is_exit_after_bug,
@@ -21,8 +20,11 @@ from simharness.processes.guest.outage_errors import (
     symptom_of,
     unknown_class,
 )
+from simharness.processes.outages import Outages
 from simharness.processes.shared.program_events import Symptom
-from simharness.simulator.scenario.mutations import ClockOffset, DiskFull, GiveCommand, PeerPause
+from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.faults.disks import DiskFull
+from simharness.simulator.scenario.faults.peers import ClockOffset, PeerPause
 from tests.services.apps import cases
 from tests.services.test_runs import scenario_of
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness.simulator.scenario.mutations import PeerKill
+from simharness.simulator.scenario.faults.peers import PeerKill
 from simharness.support.errors import UnavailableError
 from tests.processes.apps import connecting
 from tests.processes.executable.support import python, run, what_is_missing

@@ -6,14 +6,16 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.processes.faults.delays import Stall
 from simharness.processes.guest.stall_points import label_of
 from simharness.processes.shared.frames import SourceLine
 from simharness.simulator.plugins.registry import Kinds
-from simharness.simulator.scenario.mutations import Restart, Stall, kinds_in
+from simharness.simulator.scenario.faults.peers import Restart
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.fault_injectors.policy import Policy
 from simharness.stateful.seeded_examples import SeededExamples
+from tests.faults import kinds_in
 from tests.processes.running import MS, S, run, run_scenario, scenario_of
 from tests.stateful.running import explore
 

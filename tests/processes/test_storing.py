@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from tests.processes.running import S, run
 
 RESTART = (PeerKill(at_ns=S, peer="a"), PeerResurrect(at_ns=2 * S, peer="a"))

@@ -1,6 +1,7 @@
 """Programs talk over the simulated network, with the standard library as it is."""
 
-from simharness.simulator.scenario.mutations import Heal, Partition, PeerKill, PeerResurrect, ProcessExit
+from simharness.simulator.scenario.faults.network import Heal, Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect, ProcessExit
 from tests.processes.running import S, run
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from simharness.simulator.scenario.mutations import (
+from simharness.simulator.scenario.faults.peers import (
     ClockOffset,
     PeerKill,
     PeerPause,

@@ -3,20 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
+from simharness.processes.faults.sockets import ConnectionDrop, ConnectionReset, DnsDelay, DnsFailure
 from simharness.search.faults.effects import Effects
-from simharness.search.faults.kinds import FAULTS
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.run import simulate
-from simharness.simulator.scenario.mutations import (
-    ConnectionDrop,
-    ConnectionReset,
-    DnsDelay,
-    DnsFailure,
-    Mutation,
-    PeerKill,
-    PeerResurrect,
-    kind_of,
-)
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation
 from tests.processes.running import LINK, MS, S, run, scenario_of
 
 KILL = PeerKill(at_ns=S, peer="a")
@@ -75,7 +67,7 @@ def test_a_fault_counts_by_what_it_hits(program: str, fault: Mutation) -> None:
         records = simulate(scenario_of(entry, peers=("a", "b"), mutations=(fault,))).records
         seen = Effects()
         seen.complete([record for record in records if isinstance(record, EventRecord)], (fault,))
-        assert FAULTS[kind_of(fault)].effect(fault, seen) == count
+        assert fault.count_effects(seen) == count
 
 
 def test_only_lookups_that_need_the_name_server_fail() -> None:

@@ -13,7 +13,7 @@ from simharness.search.distinct_failures import DistinctFailures
 from simharness.search.failures import Discovery, Failure
 from simharness.search.options import Options
 from simharness.search.session_options import Session
-from simharness.simulator.scenario.mutations import After, Triggered
+from simharness.simulator.scenario.triggers import After, Triggered
 from tests.stateful.running import project, run_pytest
 
 _TWO_BUGS = """

@@ -11,7 +11,10 @@ from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.run import Run, run_to_bundle, simulate
-from simharness.simulator.scenario.mutations import LossBurst, Mutation, PeerKill, RelayPeerConnDown
+from simharness.simulator.scenario.faults.network import LossBurst
+from simharness.simulator.scenario.faults.peers import PeerKill
+from simharness.simulator.scenario.faults.relays import RelayPeerConnDown
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario_files.loader import load
 from tests.scenario_library.library import (
     FILES,

@@ -13,20 +13,14 @@ from simharness.search.coverage.goals import Goal, GoalKind
 from simharness.search.coverage.vacuity import missed_counters, missed_goals
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.effects import Effects
-from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
+from simharness.search.faults.strategies import faults_of_kind
 from simharness.search.result import SearchResult
 from simharness.simulator.checks.bounds import MessageSizeBounded
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import kinds_of
-from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import (
-    FAULT_TYPES,
-    ClockDrift,
-    ClockOffset,
-    DiskCrash,
-    DiskFull,
-    DiskSyncFailure,
+from simharness.simulator.scenario.faults.disks import DiskCrash, DiskFull, DiskSyncFailure
+from simharness.simulator.scenario.faults.network import (
     DuplicateBurst,
     Heal,
     LatencySpike,
@@ -35,24 +29,27 @@ from simharness.simulator.scenario.mutations import (
     MessageLoss,
     OneWayCut,
     Partition,
+    RelayBuffer,
+)
+from simharness.simulator.scenario.faults.peers import (
+    ClockDrift,
+    ClockOffset,
     PeerKill,
     PeerPause,
     PeerResurrect,
     PeerSlow,
     ProcessExit,
     ProcessSignal,
-    RelayBoot,
-    RelayBuffer,
-    RelayCapacityChange,
-    RelayKill,
-    RelayPeerConnDown,
     Restart,
     WorkerExit,
-    kind_of,
 )
+from simharness.simulator.scenario.faults.relays import RelayBoot, RelayCapacityChange, RelayKill, RelayPeerConnDown
+from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutations import kind_of
 from simharness.strategies import relays
 from simharness.support.errors import InputError
 from simharness.support.units import NS_PER_MS, NS_PER_S
+from tests.faults import FAULTS
 from tests.stateful.running import explore
 from tests.stateful.running import record as result_record
 from tests.stateful.toy import QuietKind, StoringKind, StreamKind
@@ -145,7 +142,7 @@ OF_SOCKETS = ("connection_reset", "connection_drop", "dns_failure", "dns_delay")
 def drawn(kind):
     """Return a case for a kind that has none: its simplest fault that lasts a second, among echo peers."""
     base = echo(BUSY)
-    drawn = FAULTS[kind].draws(faults(FAULT_TYPES[kind]), FaultState(base, kinds_of(base, KINDS)), S)
+    drawn = faults_of_kind(kind, faults(FAULTS[kind]), FaultState(base, kinds_of(base, KINDS)), S)
     return echo, False, (find(drawn, lambda fault: fault.duration_ns >= S),)
 
 

@@ -10,40 +10,29 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RULE_MARKER
 
 from simharness import SimulationMachine, faults, meshes
+from simharness.processes.faults.delays import Stall
 from simharness.search.faults.allowed import ENDS, Faults
-from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
+from simharness.search.faults.strategies import faults_of_kind
 from simharness.simulator.engine.records import MutationRecord
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import kinds_of, simulate
-from simharness.simulator.scenario.mutations import (
-    FAULT_TYPES,
-    MUTATION_TYPES,
-    ClockDrift,
-    GiveCommand,
-    Heal,
-    LossBurst,
-    Partition,
-    PeerKill,
-    PeerPause,
-    PeerResurrect,
-    RelayBoot,
-    RelayCapacityChange,
-    RelayKill,
-    Restart,
-    Stall,
-    kind_of,
-)
+from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.faults.network import Heal, LossBurst, Partition
+from simharness.simulator.scenario.faults.peers import ClockDrift, PeerKill, PeerPause, PeerResurrect, Restart
+from simharness.simulator.scenario.faults.relays import RelayBoot, RelayCapacityChange, RelayKill
+from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.strategies import relayed
 from simharness.support.errors import InputError
 from tests.documents import ROOT
+from tests.faults import FAULTS, MUTATION_TYPES
 from tests.stateful.running import whole_scenarios
 from tests.stateful.toy import StoringKind, StreamKind
 
-EVERY = faults(*FAULT_TYPES.values())
+EVERY = faults(*FAULTS.values())
 
 
 def fault_state(space=None):
@@ -123,10 +112,10 @@ def test_each_allowed_fault_can_be_drawn_and_changes_something(data):
     base = data.draw(st.one_of(relayed(peers=4), meshes(peers=3), stages(), meshes(peers=1)))
     now = FaultState(base, kinds_of(base, KINDS))
     for at_ns in range(data.draw(st.integers(0, 8))):
-        allowed = [kind for kind in FAULTS if FAULTS[kind].possible(now)]
+        allowed = [kind for kind in FAULTS if FAULTS[kind].is_possible(now)]
         if not allowed:
             break
-        mutation = data.draw(FAULTS[data.draw(st.sampled_from(allowed))].draws(EVERY, now, at_ns))
+        mutation = data.draw(faults_of_kind(data.draw(st.sampled_from(allowed)), EVERY, now, at_ns))
         assert mutation.at_ns == at_ns
         match mutation:
             case PeerKill(peer=peer):
@@ -157,8 +146,8 @@ def test_each_allowed_fault_can_be_drawn_and_changes_something(data):
 def test_no_kind_without_a_target(space, never):
     """Relays' mutations need a relay, links' a link, and a worker exit a kind that accepts it (§6A.3)."""
     now = fault_state(space)
-    assert [kind for kind in never if FAULTS[kind].possible(now)] == []
-    assert FAULTS["worker_exit"].possible(fault_state(stages()))
+    assert [kind for kind in never if FAULTS[kind].is_possible(now)] == []
+    assert FAULTS["worker_exit"].is_possible(fault_state(stages()))
 
 
 @pytest.mark.parametrize(("peers", "chosen"), [(["b"], {"b"}), ([StoringKind()], {"d", "e"})])
@@ -239,7 +228,7 @@ def _drawn(kind, after, number):
 
     @settings(max_examples=2, database=None)
     @with_seed(number)
-    @given(FAULTS[kind].draws(EVERY, now, 5))
+    @given(faults_of_kind(kind, EVERY, now, 5))
     def take(mutation):
         found.append(mutation)
 
@@ -254,8 +243,8 @@ def test_what_is_drawn_has_the_types_of_the_contract(kind):
     now = FaultState(base, kinds_of(base, KINDS))
     if kind in ("peer_resurrect", "relay_boot"):
         now.in_force = (PeerKill(at_ns=0, peer="a"), RelayKill(at_ns=0, relay="R"))
-    if FAULTS[kind].possible(now):
-        fault = find(FAULTS[kind].draws(EVERY, now, 5), lambda _: True)
+    if FAULTS[kind].is_possible(now):
+        fault = find(faults_of_kind(kind, EVERY, now, 5), lambda _: True)
         assert msgspec.convert(msgspec.to_builtins(fault), type(fault), strict=True) == fault
 
 
@@ -295,4 +284,4 @@ def test_the_documented_default_faults():
     """docs/reference/faults.md lists the kinds of `faults()`."""
     text = ROOT.joinpath("docs/reference/faults.md").read_text(encoding="utf-8")
     table = text.partition("| where | default faults |")[2].partition("\n\n")[0]
-    assert sorted(re.findall(r"`(\w+)`", table)) == sorted(FAULT_TYPES[kind].__name__ for kind in faults().kinds)
+    assert sorted(re.findall(r"`(\w+)`", table)) == sorted(FAULTS[kind].__name__ for kind in faults().kinds)

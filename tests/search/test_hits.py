@@ -8,10 +8,10 @@ from simharness.pytest_plugin.summary import details
 from simharness.search.coverage.hits import Hits
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.faults.effects import Effects, LeaderChange
-from simharness.search.faults.kinds import FAULTS
 from simharness.search.options import Options
 from simharness.services.search_page import draw_search
 from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.scenario.faults.peers import is_killed
 from tests.stateful.running import explore, record
 
 fault = sim.fault
@@ -91,13 +91,13 @@ def test_a_restart_of_a_killed_peer_has_no_effect() -> None:
     effects = Effects()
     effects.complete((), [fault.PeerKill(at_ns=10, peer="a"), fault.PeerResurrect(at_ns=20, peer="a")])
     restarts = [fault.Restart(at_ns=at_ns, peers=("a",), down_ns=1) for at_ns in (5, 15, 25)]
-    assert [FAULTS["restart"].effect(restart, effects) for restart in restarts] == [1, 0, 1]
+    assert [restart.count_effects(effects) for restart in restarts] == [1, 0, 1]
 
 
 def test_a_restart_starts_a_killed_peer() -> None:
     effects = Effects()
     effects.complete((), [fault.PeerKill(at_ns=10, peer="a"), fault.Restart(at_ns=20, peers=("b", "a"), down_ns=5)])
-    assert [effects.is_killed("a", at_ns) for at_ns in (15, 25, 35)] == [True, True, False]
+    assert [is_killed("a", at_ns, effects) for at_ns in (15, 25, 35)] == [True, True, False]
 
 
 def test_a_property_says_what_it_has_hit() -> None:

@@ -13,7 +13,8 @@ from simharness.simulator.checks.named_check import NamedCheck, with_parameters
 from simharness.simulator.engine.execution import Termination
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import Run
-from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect, kind_of
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import kind_of
 from simharness.stateful.steps.rules_hold import RulesHold
 from simharness.support.errors import InputError
 from simharness.systems.swim.assertions import ConvergenceAfter, PeerDetectedDeadWithin

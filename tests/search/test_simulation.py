@@ -14,7 +14,9 @@ from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.plugins import registry
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
-from simharness.simulator.scenario.mutations import FAULT_TYPES, Partition, PeerKill, PeerResurrect, kind_of
+from simharness.simulator.scenario.faults.network import Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.machine import property_named
@@ -22,6 +24,7 @@ from simharness.stateful.seeded_examples import SeededExamples
 from simharness.support.units import NS_PER_MS, NS_PER_S
 from simharness.systems.swim.assertions import AllAliveAt, ConvergenceAfter, NoFlapWhileProbesOk, PeerDetectedDeadWithin
 from simharness.systems.swim.strategies import swim_meshes
+from tests.faults import FAULTS
 from tests.stateful.running import whole_scenarios
 from tests.stateful.stream_oracle import disagreements, stream
 
@@ -40,7 +43,7 @@ def again(played):
 @settings(max_examples=25)
 @given(
     whole=whole_scenarios(
-        meshes(peers=4, snapshot_every_ms=300), faults=faults(*FAULT_TYPES.values(), events=None), max_duration_ms=2_000
+        meshes(peers=4, snapshot_every_ms=300), faults=faults(*FAULTS.values(), events=None), max_duration_ms=2_000
     ),
     pauses=st.lists(st.sampled_from((1, 50, 333, 1_000)), max_size=4),
 )

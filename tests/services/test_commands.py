@@ -15,7 +15,8 @@ from simharness.processes.shared.program_events import PROGRAM_CHILD_KILLED
 from simharness.services.scenarios import runtime_of
 from simharness.services.shared.commands import command_name
 from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED
-from simharness.simulator.scenario.mutations import After, ProcessExit, ProcessSignal, Triggered
+from simharness.simulator.scenario.faults.peers import ProcessExit, ProcessSignal
+from simharness.simulator.scenario.triggers import After, Triggered
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.resolved import read_resolved
 from simharness.support.errors import ArgumentError

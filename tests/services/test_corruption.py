@@ -10,7 +10,8 @@ from simharness.report.story.failure_history import fault_lines
 from simharness.report.story.run_report import record_run
 from simharness.services.shared.world_requests import DEFAULT_FAULTS
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.scenario.mutations import After, DiskCorruption, Triggered
+from simharness.simulator.scenario.faults.disks import DiskCorruption
+from simharness.simulator.scenario.triggers import After, Triggered
 from tests.services.apps import balances
 from tests.services.test_runs import scenario_of
 from tests.services.test_search import search_of

@@ -15,7 +15,8 @@ from simharness.services.faults.fault_blocks import forbidden_faults
 from simharness.services.faults.fault_variant import FaultVariant
 from simharness.services.faults.long_faults import timeout_ns
 from simharness.services.faults.variant_faults import LISTED_KINDS, faults_for, variants_at
-from simharness.simulator.scenario.mutations import Restart, kind_of
+from simharness.simulator.scenario.faults.peers import Restart
+from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario_files.emit import emit
 from tests.processes.executable.support import what_is_missing
 from tests.services.apps import checkpoints, planned

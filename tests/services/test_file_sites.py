@@ -18,7 +18,8 @@ from simharness.search.faults.effects import Effects
 from simharness.search.result import SearchResult
 from simharness.services.faults.planned_example import PlannedExample
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.scenario.mutations import RECORDER, After, ProcessExit, Restart, Triggered
+from simharness.simulator.scenario.faults.peers import ProcessExit, Restart
+from simharness.simulator.scenario.triggers import RECORDER, After, Triggered
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.resolved import read_resolved
 from simharness.support.errors import UnavailableError

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.processes.faults.outages import Outages
+from simharness.processes.outages import Outages
 from simharness.processes.shared.program_events import Symptom
 from simharness.processes.shared.service_events import FAULTS_BEGAN
 from simharness.report.story.causes import name_faults

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.processes.faults.sockets import ConnectionReset
 from simharness.processes.shared.interactions import INTERACTION, Site
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.known_failure_update import read_saved, redrawn
@@ -16,15 +17,8 @@ from simharness.search.shrink.origin import Origin
 from simharness.search.shrink.shrinker import Shrinker
 from simharness.services.faults.fault_blocks import forbidden_faults
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.scenario.mutations import (
-    RECORDER,
-    After,
-    ConnectionReset,
-    PeerPause,
-    ProcessExit,
-    ProcessSignal,
-    Triggered,
-)
+from simharness.simulator.scenario.faults.peers import PeerPause, ProcessExit, ProcessSignal
+from simharness.simulator.scenario.triggers import RECORDER, After, Triggered
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.errors import ScenarioError

@@ -5,9 +5,10 @@ from itertools import islice
 import pytest
 
 import simharness as sim
+from simharness.processes.faults.delays import Stall
 from simharness.search import session_options
 from simharness.search.options import Options
-from simharness.simulator.scenario.mutations import PeerPause, Stall
+from simharness.simulator.scenario.faults.peers import PeerPause
 from tests.services.apps import library
 from tests.services.random_runs import random_runs
 from tests.services.test_false_alarms import errors_of, require_tracer

@@ -15,7 +15,8 @@ from simharness.services.faults.long_faults import fault_lengths_ns
 from simharness.services.faults.planned_example import Findings, Isolation, Outline, PlannedExample
 from simharness.services.faults.variant_faults import faults_for
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.scenario.mutations import Partition, Restart
+from simharness.simulator.scenario.faults.network import Partition
+from simharness.simulator.scenario.faults.peers import Restart
 from tests.services.apps import flooded
 from tests.services.test_planner import plan
 from tests.services.test_search import search_of

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.processes.faults.delays import Stall
 from simharness.processes.shared.interactions import (
     INTERACTION,
     Interaction,
@@ -19,7 +20,6 @@ from simharness.search import session_options
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.options import DEV, FIX, Options
-from simharness.search.shrink.passes import at_first_visits
 from simharness.services.consistency.planner import ServicePlanner
 from simharness.services.consistency.trial_list import CheckFindings, ListedTrial
 from simharness.services.fault_coverage import not_tried
@@ -27,11 +27,13 @@ from simharness.services.faults.fault_list import EntryStatus, FaultList
 from simharness.services.faults.fault_variant import FaultVariant
 from simharness.services.faults.planned_example import FaultPoint, Findings, PlannedExample
 from simharness.services.faults.planner import BaselinePlanner
+from simharness.services.faults.simpler_sites import at_first_visits
 from simharness.services.faults.variant_faults import variants_at
 from simharness.services.scenarios import scenarios_of
 from simharness.services.shared.service_table import ConsistencyTrial
-from simharness.simulator.scenario.mutations import After, PeerResurrect, ProcessExit, Stall, Triggered
+from simharness.simulator.scenario.faults.peers import PeerResurrect, ProcessExit
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.triggers import After, Triggered
 from tests.services.apps import planned
 
 

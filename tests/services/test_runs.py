@@ -8,17 +8,11 @@ from simharness.processes.shared.interactions import INTERACTION, Site
 from simharness.search.coverage.goals import EFFECT
 from simharness.search.coverage.vacuity import goals_of_run
 from simharness.search.draws._hypothesis import draw_from
-from simharness.search.shrink.passes import after_requests
+from simharness.services.faults.simpler_sites import after_requests
 from simharness.services.scenarios import scenarios_of
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.scenario.mutations import (
-    After,
-    PeerPause,
-    PeerResurrect,
-    ProcessExit,
-    ProcessSignal,
-    Triggered,
-)
+from simharness.simulator.scenario.faults.peers import PeerPause, PeerResurrect, ProcessExit, ProcessSignal
+from simharness.simulator.scenario.triggers import After, Triggered
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.resolved import read_resolved
 from tests.services.apps import cases

@@ -3,7 +3,7 @@
 import pytest
 
 import simharness as sim
-from simharness.simulator.scenario.mutations import ProcessSignal
+from simharness.simulator.scenario.faults.peers import ProcessSignal
 from tests.services.apps import shutdowns
 from tests.services.test_runs import scenario_of, with_fault
 

@@ -5,11 +5,11 @@ from functools import partial
 import pytest
 
 import simharness as sim
+from simharness.processes.faults.delays import Stall
 from simharness.processes.shared.interactions import Site
 from simharness.services.example_job import ExampleJob
 from simharness.services.fault_coverage import fault_coverage
 from simharness.services.shared.service_table import ServiceTestDecl
-from simharness.simulator.scenario.mutations import Stall
 from simharness.simulator.scenario_files.emit import emit
 from simharness.support.units import NS_PER_MS
 from tests.services.apps import stalled_lines

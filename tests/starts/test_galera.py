@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from tests.processes.executable.support import needs, run, shell
 from tests.processes.running import S
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.simulator.scenario.mutations import Restart
+from simharness.simulator.scenario.faults.peers import Restart
 from tests.processes.executable.support import needs, run
 from tests.processes.executable.test_copies import ColdRun
 from tests.processes.running import S

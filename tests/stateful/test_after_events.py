@@ -10,10 +10,9 @@ from simharness.search.options import FIX
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
-from simharness.simulator.scenario.mutations import FAULT_TYPES
 from simharness.simulator.scenario_files.loader import loads
-from simharness.stateful.fault_injectors.after_events import aimable
 from simharness.stateful.seeded_examples import SeededExamples
+from tests.faults import FAULTS
 from tests.stateful.running import explore
 from tests.stateful.toy import StreamKind
 
@@ -164,5 +163,7 @@ NEVER_DRAWN_AFTER_EVENTS = (
 
 def test_every_fault_can_follow_an_event_or_is_a_listed_exception():
     permissive_state = Mock(all_accept=lambda kind: True, message_kinds={"ping": 1})
-    never_drawn = {cls for kind, cls in FAULT_TYPES.items() if not aimable(kind, permissive_state)}
-    assert never_drawn == set(NEVER_DRAWN_AFTER_EVENTS), "add a new fault to `aimable`, or to the exceptions above"
+    never_drawn = {cls for cls in FAULTS.values() if not cls.can_follow_event(permissive_state)}
+    assert never_drawn == set(NEVER_DRAWN_AFTER_EVENTS), (
+        "give a new fault `follows_events`, or add it to the exceptions above"
+    )

@@ -10,7 +10,8 @@ from simharness.search import session_options
 from simharness.search.judge import Judge
 from simharness.search.options import Options
 from simharness.simulator.checks.counts import EventCount
-from simharness.simulator.scenario.mutations import Heal, Partition, PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.network import Heal, Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from simharness.simulator.scenario_files.emit import emit
 from simharness.support.units import NS_PER_MS
 from tests.stateful.running import explore

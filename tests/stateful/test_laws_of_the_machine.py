@@ -14,12 +14,11 @@ import pytest
 from hypothesis import strategies as st
 
 from simharness import SimulationMachine, fault, faults, ints, links, meshes
-from simharness.search.faults.kinds import FAULTS
 from simharness.search.options import FIX
 from simharness.simulator.checks.counts import EventCount
-from simharness.simulator.scenario.mutations import FAULT_TYPES
 from simharness.stateful.strategies import relays
 from simharness.strategies import relayed
+from tests.faults import FAULTS
 from tests.stateful.running import REPO, STREAM_PROPERTY, explore, project, run_pytest
 from tests.stateful.toy import StoringKind, StreamHost, StreamKind
 
@@ -51,7 +50,7 @@ class EverythingAtOnce(SimulationMachine):
     """Every topology, every fault, snapshots, a quiet phase; its assertion holds always."""
 
     scenarios = st.one_of(*BASES)
-    faults = faults(*FAULT_TYPES.values())
+    faults = faults(*FAULTS.values())
     assertions = (EventCount(event_kind="Nothing", max=0),)
     max_duration_ms = 2_000
     max_steps = 14

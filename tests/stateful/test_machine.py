@@ -16,8 +16,9 @@ from simharness.simulator.hosts.host import Halt, RecordEvent, ScheduleTimer, Se
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
-from simharness.simulator.scenario.mutations import LossBurst, Triggered
+from simharness.simulator.scenario.faults.network import LossBurst
 from simharness.simulator.scenario.scenario import faults_of
+from simharness.simulator.scenario.triggers import Triggered
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import ConvergenceAfter, NoFlapWhileProbesOk, SelfIncarnationBounded
@@ -310,7 +311,7 @@ def test_two_machines_at_once_do_not_meet():
     from hypothesis import find
 
     from simharness.search import session_options
-    from simharness.simulator.scenario.mutations import PeerKill
+    from simharness.simulator.scenario.faults.peers import PeerKill
 
     bases = [find(meshes(kind=QuitsKind(), peers=count), lambda _: True) for count in (3, 4)]
 

@@ -11,15 +11,16 @@ from simharness.search.draws._hypothesis import seeded_draws
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import ENDS, durations_up_to
 from simharness.search.faults.effects import Effects
-from simharness.search.faults.kinds import FAULTS
 from simharness.search.nemesis import nemesis
 from simharness.search.nemesis.plans import Cue, Incident, Plan, Role, Step, draw_plan
 from simharness.search.nemesis.targets import Situation, peers_in_role
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.scenario.mutations import FAULT_TYPES, Heal, Partition, PeerKill, PeerPause, Restart
+from simharness.simulator.scenario.faults.network import Heal, Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerPause, Restart
 from simharness.stateful.fault_injectors.subject import PropertySubject
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.support.errors import ArgumentError
+from tests.faults import FAULTS
 from tests.stateful.test_few_peers import Sender
 
 MS = sim.NS_PER_MS
@@ -180,7 +181,7 @@ def test_no_role_has_a_peer_that_faults_must_spare(role):
 
 @pytest.mark.slow
 def test_plans_have_few_kinds_and_reach_them_all():
-    _, subject = start(sim.faults(*FAULT_TYPES.values()))
+    _, subject = start(sim.faults(*FAULTS.values()))
     plans = [draw_plan(seeded_draws(str(seed)), subject.window) for seed in range(300)]
     kinds = [{step.kind for incident in plan.incidents for step in incident.steps} for plan in plans]
     assert max(map(len, kinds)) == 3

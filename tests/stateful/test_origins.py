@@ -16,9 +16,11 @@ from simharness.search.shrink.signature import first_failure
 from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.faults.network import LossBurst
+from simharness.simulator.scenario.faults.peers import PeerPause
 from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import LossBurst, PeerPause, mutation_of
 from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits, faults_of
+from simharness.simulator.scenario.triggers import mutation_of
 from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.machine import property_named
 from simharness.support.units import NS_PER_MS, NS_PER_S

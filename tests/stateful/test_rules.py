@@ -12,7 +12,9 @@ import simharness as sim
 from simharness.search.coverage.vacuity import missed_goals
 from simharness.search.options import FIX
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.scenario.mutations import GiveCommand, PeerKill, kind_of
+from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.faults.peers import PeerKill
+from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.can_fail import can_fail
 from simharness.support.errors import InputError

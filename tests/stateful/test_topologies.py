@@ -11,7 +11,7 @@ from simharness.search import session_options
 from simharness.search.options import Options
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.scenario.mutations import FAULT_TYPES, PeerKill
+from simharness.simulator.scenario.faults.peers import PeerKill
 from simharness.simulator.scenario.topology import Topology
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
@@ -21,6 +21,7 @@ from simharness.support.errors import InputError, ScenarioError
 from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import NoFlapWhileProbesOk
 from simharness.systems.swim.strategies import swim_meshes
+from tests.faults import FAULTS
 from tests.stateful.running import whole_scenarios
 from tests.stateful.toy import StreamKind
 
@@ -73,7 +74,7 @@ def test_a_base_shrinks_to_few_peers_and_seed_0():
     assert (base.seed, base.default_link.latency_ns, base.default_link.loss_prob_ppm) == (0, 10 * NS_PER_MS, 100)
 
 
-ALL = faults(*FAULT_TYPES.values())
+ALL = faults(*FAULTS.values())
 
 
 @settings(max_examples=40)

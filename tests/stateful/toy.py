@@ -1,16 +1,9 @@
 """Somebody else's host kind: a numbered stream from each peer to the next. Its planted bug: what is lost is never sent again."""
 
-from simharness.simulator.hosts.host import (
-    ProcessExited,
-    Received,
-    RecordEvent,
-    Send,
-    SlowedDown,
-    TerminationRequested,
-    Wire,
-)
+from simharness.simulator.hosts.host import Received, RecordEvent, Send, SlowedDown, Wire
 from simharness.simulator.hosts.kind import Kind
-from simharness.simulator.scenario.mutations import PeerSlow, ProcessExit, ProcessSignal
+from simharness.simulator.scenario.faults.notices import ProcessExited, TerminationRequested
+from simharness.simulator.scenario.faults.peers import PeerSlow, ProcessExit, ProcessSignal
 
 
 class StreamCodec:

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from simharness.processes.disk.power_loss import read_file, walk
-from simharness.simulator.disk.corruption import Damage, choose_damage, used_size
-from simharness.simulator.scenario.mutations import DiskCorruption
+from simharness.simulator.disk.corruption import Damage, used_size
+from simharness.simulator.scenario.faults.disks import DiskCorruption
 
 
 def corrupt_file(
@@ -16,7 +16,7 @@ def corrupt_file(
 ) -> Damage | None:
     """Damage one of the files for which `is_written` holds. Return None if none of them holds data."""
     paths = {_printable_name(path, directory): path for path in _private_files(directory) if is_written(path)}
-    damage = choose_damage(fault, {name: used_size(read_file(path)) for name, path in paths.items()})
+    damage = fault.choose_damage({name: used_size(read_file(path)) for name, path in paths.items()})
     if damage is None:
         return None
     path = paths[damage.file]

@@ -296,6 +296,7 @@ class ExecutableKind(ProcessKind):
     kind_tag = EXECUTABLE_KIND
     table = EXECUTABLE_KIND
     has_snapshots = True
+    has_child_processes = True
     dispatch_cost = 20  # understated on purpose: a system of seven servers needs a hundred runs to shrink
     event_kinds = (*ProcessKind.event_kinds, PROGRAM_STARTED)
 

@@ -20,10 +20,13 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from simharness.processes.faults.delays import PROGRAM_STALLED, Stall
 from simharness.search.shrink.passes import removable
+from simharness.search.shrink.signature import Reproduction
 from simharness.simulator.engine.records import EventRecord
-from simharness.simulator.scenario.mutations import Mutation, Stall, Triggered
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario, faults_of
+from simharness.simulator.scenario.triggers import Triggered
 
 _MAX_LINES: Final = 12
 """How many lines are tried on their own, working backwards from the failure."""
@@ -37,14 +40,14 @@ class _ObservedStall(NamedTuple):
     """The fault that can have caused it."""
 
 
-def count_random_stalls(scenario: Scenario) -> int:
-    """Count the timed random stalls, and in a service test the triggered ones too."""
-    # Outside a service test, a fault that follows an event gets a fixed time before its stalls become single ones.
-    after_events = [entry.mutation for entry in scenario.triggered] if scenario.test else []
-    return sum(isinstance(fault, Stall) and fault.line is None for fault in (*scenario.mutations, *after_events))
+def with_single_stalls(scenario: Scenario, failure: Reproduction) -> Iterator[Scenario]:
+    """Implement `Stall.single_faults`."""
+    stalled = [record for record in failure.strikes if record.event["kind"] == PROGRAM_STALLED]
+    yield from _with_single_timed_stalls(scenario, stalled)
+    yield from _with_single_stalls_after_events(scenario, stalled, failure.aimed)
 
 
-def with_single_stalls(scenario: Scenario, stalled: Sequence[EventRecord]) -> Iterator[Scenario]:
+def _with_single_timed_stalls(scenario: Scenario, stalled: Sequence[EventRecord]) -> Iterator[Scenario]:
     """Replace the timed stalls: first with just one observed stall, and finally with all of them.
 
     Without the other stalls, the program reaches a line at different times. So each line is also
@@ -73,7 +76,7 @@ def with_single_stalls(scenario: Scenario, stalled: Sequence[EventRecord]) -> It
         yield with_stalls(*[stall.single for stall in observed])
 
 
-def with_single_stalls_after_events(
+def _with_single_stalls_after_events(
     scenario: Scenario, stalled: Sequence[EventRecord], aimed: Sequence[tuple[Triggered, Mutation]]
 ) -> Iterator[Scenario]:
     """In a service test, replace a triggered random stall with single stalls after the same event.

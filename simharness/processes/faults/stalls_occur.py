@@ -7,10 +7,9 @@ assertion to each scenario that stalls at a named line.
 
 from collections import Counter
 
-from simharness.processes.shared.program_events import PROGRAM_STALLED
+from simharness.processes.faults.delays import PROGRAM_STALLED, Stall
 from simharness.simulator.checks.checker import Checker, Payload, Subscription
 from simharness.simulator.scenario.assertions import SafetyAssertion
-from simharness.simulator.scenario.mutations import Stall
 from simharness.simulator.scenario.scenario import Scenario
 
 

@@ -2,10 +2,9 @@
 
 from collections.abc import Sequence
 
-from simharness.processes.shared.program_events import PROGRAM_SOCKET_FAULT
+from simharness.processes.faults.sockets import PROGRAM_SOCKET_FAULT, ConnectionReset
 from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.scenario.checks import Trace
-from simharness.simulator.scenario.mutations import ConnectionReset
 
 
 def mark_injected_resets(messages: Sequence[Message], trace: Trace) -> None:

@@ -23,13 +23,13 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from simharness.processes.faults.delays import PROGRAM_STALLED
 from simharness.processes.shared.program_events import (
     DIRECTORY_ADVICE,
     NO_RETURN,
     PROGRAM_GOAL,
     PROGRAM_PRINTED,
     PROGRAM_REFUSAL_REPEATED,
-    PROGRAM_STALLED,
     PROGRAM_STARTED,
     PROGRAM_WAITING,
     PROGRAM_WRITE_REFUSED,
@@ -47,7 +47,7 @@ from simharness.processes.shared.service_events import (
     is_test_event,
 )
 from simharness.simulator.hosts.external import IS_WORKLOAD_VERDICT, PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
-from simharness.simulator.scenario.mutations import PeerKill, ProcessExit
+from simharness.simulator.scenario.faults.peers import PeerKill, ProcessExit
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
 PeerEvent = tuple[str | None, Mapping[str, Any]]

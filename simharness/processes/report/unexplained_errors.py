@@ -13,7 +13,7 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
-from simharness.processes.faults.outages import Outages
+from simharness.processes.outages import Outages
 from simharness.processes.report.program_report import IS_EXPLAINED
 from simharness.simulator.checks.claims import forbids_program_failures
 from simharness.simulator.hosts.external import PROGRAM_FAILED

@@ -14,7 +14,11 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from simharness.processes.faults.sockets import ConnectionFault, RequestLoss
 from simharness.processes.shared.statement_origins import StatementOrigin
+from simharness.simulator.scenario import triggers
+from simharness.simulator.scenario.faults.peers import ProcessExit, Restart
+from simharness.simulator.scenario.mutations import Mutation
 
 INTERACTION: Final = "ProgramInteraction"
 """The kind of the event that `Interaction.as_event` builds."""
@@ -55,7 +59,7 @@ _EVENT_FIELDS: Final[Mapping[RequestEffect, Mapping[str, object]]] = {
 """How the bundle format stores the effect of an interaction."""
 
 
-class Site(msgspec.Struct, frozen=True, kw_only=True):
+class Site(triggers.Site, frozen=True, kw_only=True):
     """A group of interactions with the same services and operation, whatever the replica, connection or values."""
 
     service: str
@@ -77,6 +81,37 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
 
     A reply uses its request's summary.
     """
+
+    event_kind = INTERACTION
+
+    @classmethod
+    def of_event(cls, event: Mapping[str, Any]) -> "Site | None":
+        """Return the site of an interaction; None for other events."""
+        interaction = interaction_of(event)
+        return None if interaction is None else interaction.site
+
+    @property
+    def is_request(self) -> bool:
+        """Whether this is a request."""
+        return self.type == "request"
+
+    @property
+    def complexity(self) -> int:
+        """1 for a reply, because waiting for its request is simpler."""
+        return int(self.type == "reply")
+
+    def aim(self, fault: Mutation, visit: Mapping[str, Any]) -> Mutation:
+        """Give a connection fault the port of the visit. Ports vary with a test's arguments, so a scenario names none."""
+        if isinstance(fault, ConnectionFault) and fault.other is not None and fault.port is None:
+            return msgspec.structs.replace(fault, port=visit.get("tcp_port"))
+        return fault
+
+    def side_effect(self, fault: Mutation, visit: Mapping[str, Any], at_ns: int) -> Mutation | None:
+        """Let the receiver discard the request, to simulate a crash just before it was sent."""
+        port = visit.get("tcp_port")
+        if isinstance(fault, ProcessExit | Restart) and fault.loses_request and port is not None:
+            return RequestLoss(at_ns=at_ns, peer=visit["other_peer"], other=visit["peer"], port=port)
+        return None
 
     @classmethod
     def of_line(cls, peer: str, line: str) -> "Site":
@@ -156,6 +191,11 @@ class Interaction(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", t
             if value := event.pop(name):
                 event[name] = list(value) if isinstance(value, tuple) else value
         return {**event, **_EVENT_FIELDS[self.effect]}
+
+
+def site_of(trigger: triggers.After) -> Site | None:
+    """Return the site that a trigger waits for, with its fields."""
+    return trigger.site if isinstance(trigger.site, Site) else None
 
 
 def interaction_of(event: Mapping[str, Any]) -> Interaction | None:

@@ -18,6 +18,8 @@ from decimal import Decimal
 from enum import StrEnum
 from typing import Any, Final, NoReturn
 
+from simharness.processes.faults.delays import PROGRAM_STALLED, PROGRAM_SYNC_DELAYED
+from simharness.processes.faults.sockets import PROGRAM_SOCKET_FAULT
 from simharness.simulator.hosts.external import PROGRAM_FAILED
 
 # --- encoding of logged values -----------------------------------------------------------------------------------------
@@ -142,14 +144,8 @@ PROGRAM_WORKER: Final = "ProgramWorker"
 """An error ended a long-lived thread or task. The event holds the error's `signature` and a `WorkerState`."""
 PROGRAM_WAITING: Final = "ProgramWaiting"
 """Where the program's threads and tasks are blocked when the run ends. A slow shutdown adds `stopping_ns`."""
-PROGRAM_STALLED: Final = "ProgramStalled"
-"""A `Stall` fault suspended a thread or an event loop."""
 PROGRAM_CHILD_KILLED: Final = "ProgramChildKilled"
 """A fault killed one of the program's child processes."""
-PROGRAM_SOCKET_FAULT: Final = "ProgramSocketFault"
-"""A fault hit a connection or a DNS lookup."""
-PROGRAM_SYNC_DELAYED: Final = "ProgramSyncDelayed"
-"""A `SlowDisk` fault added `delay_ns` to a sync that begins now."""
 PROGRAM_DATA_LOST: Final = "ProgramDataLost"
 """A power cut undid writes or directory changes. This is recorded at the next boot."""
 PROGRAM_WRITE_REFUSED: Final = "ProgramWriteRefused"

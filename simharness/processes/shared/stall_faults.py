@@ -21,8 +21,8 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
+from simharness.processes.faults.delays import Stall
 from simharness.processes.shared.service_events import VisitedLine
-from simharness.simulator.scenario.mutations import Stall
 from simharness.support.units import PPM
 
 MAX_STALLS: Final = 200

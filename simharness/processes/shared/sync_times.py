@@ -3,9 +3,8 @@
 from collections.abc import Callable
 from typing import Final
 
+from simharness.processes.faults.delays import PROGRAM_SYNC_DELAYED, SlowDisk
 from simharness.processes.shared.process_protocol import TurnStart
-from simharness.processes.shared.program_events import PROGRAM_SYNC_DELAYED
-from simharness.simulator.scenario.mutations import SlowDisk
 
 SYNC_NS: Final = 100_000
 """The time of a sync without a fault, as on an SSD."""

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from simharness.processes.shared.program_events import PROGRAM_STALLED
+from simharness.processes.faults.delays import PROGRAM_STALLED
 from simharness.processes.tracer.python_signals import call_guest
 from simharness.processes.tracer.shared import visit_batch
 from simharness.processes.tracer.threads import Thread

@@ -11,10 +11,9 @@ identifies the thread to delay.
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from simharness.processes.faults.delays import PROGRAM_STALLED, Stall
 from simharness.processes.shared.process_protocol import Statement, TurnStart
-from simharness.processes.shared.program_events import PROGRAM_STALLED
 from simharness.processes.tracer.threads import Process, Thread
-from simharness.simulator.scenario.mutations import Stall
 
 if TYPE_CHECKING:
     from simharness.processes.tracer.machine import ExecutableMachine

@@ -8,12 +8,9 @@ that an event triggers (`Triggered`), or the name of a network setting, such as 
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-import msgspec
-
 from simharness.processes.shared.service_events import FAULTS_BEGAN
-from simharness.report.story.fault_spans import fault_label
 from simharness.search.shrink.causes import REDRAWN_RUNS, SEEDS, Cause, Explanation, Needed
-from simharness.simulator.scenario.mutations import Triggered, mutation_of
+from simharness.simulator.scenario.triggers import Triggered, mutation_of
 from simharness.support.units import seconds
 
 _IMPAIRMENTS: Final = {
@@ -64,7 +61,7 @@ def _label(cause: Cause) -> str:
         return _IMPAIRMENTS[cause]
     mutation = mutation_of(cause)
     peer = getattr(mutation, "peer", None)
-    label = fault_label(msgspec.to_builtins(mutation))
+    label = mutation.describe()
     return f"{peer}: {label}" if peer else label
 
 

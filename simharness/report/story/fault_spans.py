@@ -17,26 +17,11 @@ from simharness.processes.shared.program_events import PROCESS_KINDS
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.simulator.scenario.checks import Trace
 from simharness.simulator.scenario.fault_ends import ends
-from simharness.simulator.scenario.mutations import (
-    GiveCommand,
-    Mutation,
-    PeerKill,
-    PeerResurrect,
-    ProcessExit,
-    ProcessSignal,
-    Restart,
-)
-from simharness.support.units import seconds
+from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect, ProcessExit, ProcessSignal, Restart
+from simharness.simulator.scenario.mutations import Mutation
 
-_FAULT_LABELS: Final = {
-    "relay_buffer": "delay",
-    "partition": "network cut",
-    "peer_kill": "down",
-    "peer_pause": "paused",
-    "peer_slow": "slow",
-}
 _SIGKILL: Final = 9
-_MAX_NAMES: Final = 4
 
 
 class FaultSpan(NamedTuple):
@@ -73,7 +58,7 @@ def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
         fields = msgspec.to_builtins(mutation)
         fault_end_ns = min(fault_end_ns, end_ns)
         span = FaultSpan(
-            fault_label(fields), fields.get("peer"), mutation.at_ns, fault_end_ns, _targets(fields), is_instant
+            mutation.describe(), fields.get("peer"), mutation.at_ns, fault_end_ns, _targets(fields), is_instant
         )
         if isinstance(mutation, ProcessSignal):
             span = _extend_to_exit(span, applied, trace, end_ns)
@@ -119,28 +104,4 @@ def _extend_to_exit(signal: FaultSpan, applied: Sequence[Mutation], trace: Trace
     return signal._replace(label=label, end_ns=max(signal.end_ns, exit_ns))
 
 
-def fault_label(mutation: Mapping[str, Any]) -> str:
-    """Return a description of a fault, with its peers, links or relay."""
-    label = _FAULT_LABELS.get(mutation["kind"], mutation["kind"].replace("_", " "))
-    if size_ns := mutation.get("floor_ns") or mutation.get("offset_ns"):
-        label += f" of {'-' if size_ns < 0 else ''}{seconds(abs(size_ns))}"
-    if mutation["kind"] == "partition":
-        return f"{label}: {_list_names(mutation['peers_a'])} | {_list_names(mutation['peers_b'])}"
-    if mutation["kind"] == "one_way_cut":
-        return f"{label}: {_list_names(mutation['peers_a'])} to {_list_names(mutation['peers_b'])}"
-    if "message_kind" in mutation:
-        return f"{label}: {mutation['message_kind']}"
-    if "peers" in mutation:
-        return f"{label}: {_list_names(mutation['peers'])}"
-    if "links" in mutation:
-        links = [f"{link['from']} to {link['to']}" for link in mutation["links"]]
-        return f"{label}: {_list_names(links)}"
-    return f"{label}: {mutation['relay']}" if "relay" in mutation else label
-
-
-CRASH_LABELS: Final = (fault_label({"kind": ProcessExit.kind}), fault_label({"kind": PeerKill.kind}))
-
-
-def _list_names(names: Sequence[str]) -> str:
-    omitted = len(names) - _MAX_NAMES
-    return ", ".join(names[:_MAX_NAMES]) + (f" and {omitted} more" if omitted > 0 else "")
+CRASH_LABELS: Final = (ProcessExit(peer="").describe(), PeerKill(peer="").describe())

@@ -23,12 +23,13 @@ from heapq import nsmallest
 from itertools import islice
 from typing import Final
 
+from simharness.processes.faults.delays import PROGRAM_STALLED
 from simharness.processes.report.half_open import half_open_connections
 from simharness.processes.report.program_report import is_short_stall, short_stalls
 from simharness.processes.report.request_rows import request_rows
 from simharness.processes.report.requests import MIN_REPEATS
-from simharness.processes.shared.interactions import INTERACTION, interaction_of
-from simharness.processes.shared.program_events import FAULT_EFFECTS, PROCESS_KINDS, PROGRAM_STALLED
+from simharness.processes.shared.interactions import INTERACTION, interaction_of, site_of
+from simharness.processes.shared.program_events import FAULT_EFFECTS, PROCESS_KINDS
 from simharness.processes.shared.service_events import is_test_event
 from simharness.report.story.cluster import cluster_sections, members_of
 from simharness.report.story.failure_history import History, HistoryRow, Section
@@ -385,7 +386,7 @@ def _crash_point_suffix(run: RunReport, fault: FaultSpan) -> str:
 
     The time alone is ambiguous, because many file operations can happen at the same virtual time.
     """
-    trigger_sites = [entry.after.site for entry in run.trace.scenario.triggered if not entry.after.delay_ns]
+    trigger_sites = [site_of(entry.after) for entry in run.trace.scenario.triggered if not entry.after.delay_ns]
     if fault.label not in CRASH_LABELS or not any(site and site.is_file for site in trigger_sites):
         return ""
     # Only the process's last file operation can have been the trigger.

@@ -25,12 +25,13 @@ from typing import Final
 from simharness.search.coverage.goals import Goals
 from simharness.search.faults.allowed import ENDS
 from simharness.search.faults.effects import Effects
-from simharness.search.faults.kinds import FAULTS
 from simharness.simulator.engine.records import EventRecord, MutationRecord, Record
+from simharness.simulator.plugins.fault_classes import fault_class, is_fault_kind, named_faults
 from simharness.simulator.plugins.hooks import Hook
 from simharness.simulator.plugins.registry import assertion_table
 from simharness.simulator.scenario.assertions import Verdict
-from simharness.simulator.scenario.mutations import Mutation, Restart, kind_of
+from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import InputError
 
@@ -58,7 +59,7 @@ def ignored_lines(counts: Mapping[str, int]) -> list[str]:
 
 def fixed_counters() -> tuple[str, ...]:
     """Return every counter that has a fixed name."""
-    return (*FAULTS, *(f"{DECIDED}{name}" for name in assertion_table()))
+    return (*named_faults(), *(f"{DECIDED}{name}" for name in assertion_table()))
 
 
 def check_counter(name: str, *, file: str, field: str) -> None:
@@ -67,9 +68,8 @@ def check_counter(name: str, *, file: str, field: str) -> None:
     Raises:
         InputError: If it cannot exist. The error lists the choices.
     """
-    if name not in fixed_counters() and not any(
-        name.startswith(prefix) and name != prefix for prefix in _FREE_FORM_PREFIXES
-    ):
+    is_free_form = any(name.startswith(prefix) and name != prefix for prefix in _FREE_FORM_PREFIXES)
+    if not (is_free_form or is_fault_kind(name) or name in fixed_counters()):
         choices = ", ".join((*fixed_counters(), *(f"{prefix}<name>" for prefix in _FREE_FORM_PREFIXES)))
         raise InputError(file=file, field=field, rule=f"unknown counter {name!r}; choose from {choices}")
 
@@ -77,12 +77,12 @@ def check_counter(name: str, *, file: str, field: str) -> None:
 def injected_kinds(scenario: Scenario) -> list[str]:
     """Return the kinds of the faults of a scenario, timed or triggered, in alphabetical order."""
     mutations = (*scenario.mutations, *(triggered.mutation for triggered in scenario.triggered))
-    return sorted(FAULTS.keys() & map(kind_of, mutations))
+    return sorted({mutation.kind for mutation in mutations if not isinstance(mutation, GiveCommand)})
 
 
 def needs_observer(kinds: Iterable[str]) -> bool:
     """Tell whether any of these fault kinds has an effect that only a `DeliveryObserver` sees."""
-    return any(FAULTS[kind].needs_observer for kind in kinds if kind in FAULTS)
+    return any(fault_class(kind).needs_observer for kind in kinds)
 
 
 @dataclass
@@ -127,7 +127,7 @@ def count(records: Sequence[Record], scenario: Scenario, verdicts: Iterable[Verd
     by_hand = coverage.by_hand
     effects.blocks = coverage.blocks
     effects.complete(events, (*scenario_faults(records, scenario, coverage), *by_hand))
-    effects.effective = [fault for fault in effects.mutations if FAULTS[fault.kind].effect(fault, effects) > 0]
+    effects.effective = [fault for fault in effects.mutations if fault.count_effects(effects) > 0]
     counts.update(fault.kind for fault in effects.effective)
     counts[BY_HAND] = sum(fault in by_hand and fault.kind not in ENDS for fault in effects.effective)
     return +counts  # drops the zeros
@@ -140,13 +140,12 @@ def scenario_faults(records: Sequence[Record], scenario: Scenario, coverage: Run
     # A record's index points into `scenario.mutations`, or is negative if it arose during the run.
     scheduled = [record.mutation for record in noticeable if record.index >= 0]
     unscheduled = [record.mutation for record in noticeable if record.index < 0 and record.mutation not in by_hand]
-    timed = [mutation for mutation in scheduled if kind_of(mutation) in FAULTS]  # excludes commands
+    timed = [mutation for mutation in scheduled if not isinstance(mutation, GiveCommand)]
 
-    # The kills and resurrections that make up a restart are not faults of their own.
-    restarts = [fault for fault in (*scenario.mutations, *unscheduled, *by_hand) if isinstance(fault, Restart)]
-    restart_steps = [step for restart in restarts for step in restart.steps()]
+    # Steps, such as the kills and resurrections that make up a restart, are not faults of their own.
+    steps = [step for fault in (*scenario.mutations, *unscheduled, *by_hand) for step in fault.steps()]
     triggered_kinds = {kind_of(entry.mutation) for entry in scenario.triggered}
-    triggered = [fault for fault in unscheduled if kind_of(fault) in triggered_kinds and fault not in restart_steps]
+    triggered = [fault for fault in unscheduled if kind_of(fault) in triggered_kinds and fault not in steps]
     return (*timed, *triggered)
 
 

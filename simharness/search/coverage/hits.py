@@ -15,7 +15,8 @@ import msgspec
 from simharness.search.faults.effects import Effects, LeaderChange
 from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.scenario.fault_ends import target_of
-from simharness.simulator.scenario.mutations import Cut, LinkMutation, Mutation
+from simharness.simulator.scenario.faults.network import Cut
+from simharness.simulator.scenario.mutations import LinkMutation, Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.safe_repr import counted
 

@@ -22,7 +22,7 @@ from simharness.search.coverage.counters import BY_HAND, RunCoverage, coverage_o
 from simharness.search.coverage.goals import CLAIM, EFFECT, INJECTED, WORK, Goal, GoalKind, Goals
 from simharness.search.declared_assertions import Declared
 from simharness.search.faults.allowed import ENDS, Faults
-from simharness.search.faults.kinds import FAULTS, suited_to
+from simharness.search.faults.kinds import suited_to
 from simharness.search.faults.state import FaultState
 from simharness.simulator.checks.counts import EventCount, EventRate
 from simharness.simulator.checks.histories.operations import INVOKE, read_operations
@@ -31,9 +31,11 @@ from simharness.simulator.checks.typo_hint import recordable_event_kinds
 from simharness.simulator.engine.records import OPERATION, EventRecord
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.driver_kind import driver_kind
+from simharness.simulator.plugins.fault_classes import fault_class, is_fault_kind
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.mutations import PeerKill, PeerSlow, ProcessExit, ProcessSignal, kind_of
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerSlow, ProcessExit, ProcessSignal
+from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario.scenario import Scenario
 
 _FAULTS_WITH_HIDDEN_EFFECTS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
@@ -150,7 +152,7 @@ def why_vacuous(total: Mapping[Goal, bool], examples: int, *, is_timed: bool = F
 def missed_counters(required: Iterable[str], counters: Mapping[str, int], injected: set[str]) -> list[str]:
     """Return a line that names the required counters that stayed zero; none if all were reached."""
     missed = [name for name in required if not counters.get(name)]
-    faults = [name for name in missed if ":" not in name]  # all other counters have a prefix
+    faults = [name for name in missed if is_fault_kind(name)]
     ineffective = [kind for kind in faults if kind in injected]
     untried = [kind for kind in faults if kind not in injected]
     parts = []
@@ -190,7 +192,7 @@ def goals_of_templates(declared: Iterable[Declared], facts: Facts) -> Goals:
 def goals_of_faults(faults: Faults, start: FaultState) -> Goals:
     """Return whether each kind of fault can apply to a scenario, and whether the peers that they name exist."""
     kinds = [kind for kind in suited_to(faults, start).kinds if kind not in ENDS]
-    goals = {Goal(GoalKind.FAULT, kind): FAULTS[kind].applies_to(start) for kind in kinds}
+    goals = {Goal(GoalKind.FAULT, kind): fault_class(kind).applies_to(start) for kind in kinds}
     names = [name for peer in start.scenario.peers for name in (peer.id, peer.kind)]
     goals |= {Goal(GoalKind.PEER, name): name in names for name in faults.peers}
     if faults.kinds:
@@ -219,7 +221,7 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
 
 def _has_effect(run: Run, counters: Mapping[str, int], coverage: RunCoverage) -> bool:
     """Return whether one of the scenario's faults had an effect, ignoring those that a test injects itself."""
-    effective = sum(counters.get(kind, 0) for kind in FAULTS if kind not in ENDS)
+    effective = sum(number for name, number in counters.items() if is_fault_kind(name) and name not in ENDS)
     if effective > counters.get(BY_HAND, 0):
         return True
     return any(

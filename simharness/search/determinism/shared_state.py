@@ -31,10 +31,10 @@ from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.checks.claims import milliseconds
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.hosts.host import Action, HostContext, HostMessage, Received, Send
-from simharness.simulator.hosts.kind import Kind, accepted_mutations
+from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.run import simulate
-from simharness.simulator.scenario.mutations import Restart
+from simharness.simulator.scenario.faults.peers import Restart
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.project import installed_module, is_library_file
@@ -221,7 +221,7 @@ def _with_restart(scenario: Scenario, kinds: dict[str, Kind]) -> tuple[Scenario,
         The new scenario, and a clause for the report. It is empty if no peer can restart.
     """
     scenario = replace(scenario, assertions=(), early_terminate_on_all_assertions_resolved=False)
-    restartable_kinds = [tag for tag, kind in kinds.items() if Restart.kind in accepted_mutations(kind)]
+    restartable_kinds = [tag for tag, kind in kinds.items() if Restart.is_accepted_by(kind)]
     peers = tuple(peer.id for peer in scenario.peers if peer.kind in restartable_kinds)
     if not peers:
         return scenario, ""

@@ -9,6 +9,7 @@ from typing import Any
 from msgspec.structs import fields
 
 from simharness.search.example.step import CHECK, Replayed, Step
+from simharness.simulator.scenario.faults.custom import CustomFault
 from simharness.simulator.scenario.links import LinkRef
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import NS_PER_MS
@@ -85,5 +86,7 @@ def _to_source(value: Any) -> str:
         argument = getattr(value, field.name)
         if argument != field.default:
             arguments.append(f"{field.name}={_to_source(argument)}")
-    namespace = "sim.scenario" if isinstance(value, LinkRef) else "sim.fault"
-    return f"{namespace}.{type(value).__name__}({', '.join(arguments)})"
+    namespace = "sim.scenario." if isinstance(value, LinkRef) else "sim.fault."
+    if isinstance(value, CustomFault):
+        namespace = ""
+    return f"{namespace}{type(value).__name__}({', '.join(arguments)})"

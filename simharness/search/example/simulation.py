@@ -19,8 +19,6 @@ from typing import Final
 
 import msgspec
 
-from simharness.processes.shared.interactions import Site
-from simharness.processes.shared.program_events import PROGRAM_STALLED
 from simharness.search.coverage.goals import Goals
 from simharness.search.coverage.vacuity import goals_of_templates
 from simharness.search.declared_assertions import Declared, bind_assertions, deadline_ns, with_named_checks
@@ -37,8 +35,9 @@ from simharness.simulator.hosts.host import Answer, Host
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.run import MemorySink, Run, engine_for, kinds_of, simulate
 from simharness.simulator.scenario.assertions import Assertion, worst_outcome
-from simharness.simulator.scenario.mutations import Mutation, Triggered
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
+from simharness.simulator.scenario.triggers import Site, Triggered
 from simharness.support.errors import EngineAbort
 from simharness.support.units import NS_PER_S
 
@@ -111,6 +110,8 @@ class Simulation:
         self.mutations: list[Mutation] = []
         """The mutations that have been passed to the engine, in order."""
         self.triggered: tuple[Triggered, ...] = ()
+        self._strike_events: set[str | None] = set()
+        """The `strike_event` of each fault so far."""
         self._records_seen = 0  # the number of records whose mutations are in `fault_state`
         self._snapshots: list[SnapshotDecl] = []
         self.quiet_from_ns: int | None = None
@@ -184,10 +185,10 @@ class Simulation:
 
     @property
     def event_counts(self) -> Mapping[str, int]:
-        """The number of events of each kind at the peers that faults may hit. Stalls are faults, and are omitted."""
+        """The number of events of each kind at the peers that faults may hit, without the strikes of faults."""
         counts = self._engine.event_counts
         peers = self.fault_state.recorders
-        numbers = {kind: counts.number(kind, peers) for kind in counts.kinds() if kind != PROGRAM_STALLED}
+        numbers = {kind: counts.number(kind, peers) for kind in counts.kinds() if kind not in self._strike_events}
         return {kind: number for kind, number in numbers.items() if number}
 
     @property
@@ -196,7 +197,7 @@ class Simulation:
         return tuple([peer for peer in self.fault_state.peers if self._engine.event_counts.number(OPERATION, (peer,))])
 
     def visits(self, site: Site) -> int:
-        """Return how many interactions a site of a service test has had."""
+        """Return how many visits a site has had."""
         return self._engine.event_counts.number(site)
 
     def since(self, event: str) -> int:
@@ -207,6 +208,7 @@ class Simulation:
         """Add triggered mutations. Each may wait for a future event, or follow the latest event of its kind."""
         for entry in triggered:
             self._engine.inject_after(entry)
+            self._strike_events.add(entry.mutation.strike_event)
         self.triggered = (*self.triggered, *triggered)
 
     def forget_waiting(self) -> None:
@@ -221,6 +223,7 @@ class Simulation:
             return
         self._engine.inject(mutation)
         self.mutations.append(mutation)
+        self._strike_events.add(mutation.strike_event)
         self.fault_state.follow(mutation)
 
     def snapshot(self, at_ns: int) -> None:

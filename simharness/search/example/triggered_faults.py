@@ -16,8 +16,9 @@ import msgspec
 
 from simharness.simulator.engine.records import EventRecord, Record
 from simharness.simulator.scenario.fault_ends import ends
-from simharness.simulator.scenario.mutations import Mutation, Triggered, resolve_targets
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.triggers import Triggered, resolve_targets
 
 
 @dataclass(frozen=True, kw_only=True)

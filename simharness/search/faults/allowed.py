@@ -14,13 +14,14 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.search.draws.numbers import favouring, ints, logarithmic, pick, pool
-from simharness.simulator.scenario.mutations import Recovery, kinds_in
+from simharness.simulator.plugins.fault_classes import CORE_FAULTS
+from simharness.simulator.scenario.mutations import Recovery
 from simharness.support.errors import ArgumentError
 from simharness.support.units import NS_PER_MS, PPM
 
 _MANY_KINDS: Final = 4
 """With more kinds than this, `subsets` favours small subsets."""
-ENDS: Final = frozenset(kinds_in(Recovery))
+ENDS: Final = frozenset(kind for kind, cls in CORE_FAULTS.items() if issubclass(cls, Recovery))
 """The kinds of mutations that only repair other faults, such as `heal`."""
 
 SHORTEST_OUTAGE_MS: Final = 50

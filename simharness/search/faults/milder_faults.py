@@ -8,7 +8,7 @@ decisions, and our integer strategies map a first choice below `POOL` to their f
 
 from collections.abc import Iterable, Iterator
 from functools import cache
-from typing import Final, TypeVar
+from typing import Any, Final
 
 from hypothesis import strategies as st
 from msgspec import structs
@@ -20,38 +20,18 @@ from simharness.search.faults.state import FaultState
 from simharness.search.shrink.passes import bisection_points
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import kinds_of
-from simharness.simulator.scenario.mutations import (
-    Cut,
-    DiskCorruption,
-    DuplicateBurst,
-    LinkMutation,
-    Mutation,
-    Restart,
-    Stall,
-)
+from simharness.simulator.scenario.fault_interfaces import Source
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.errors import ArgumentError
+from simharness.support.safe_repr import describe_exception, shown
 from simharness.support.units import NS_PER_MS
 
-_Target = TypeVar("_Target")
-
-_STRATEGY_BY_FIELD: Final = {
-    "duration_ns": "duration_ms",
-    "delay_ns": "duration_ms",
-    "down_ns": "down_ms",
-    "gap_ns": "down_ms",
-    "floor_ns": "floor_ms",
-    "factor_x100": "factor_x100",
-    "prob_ppm": "loss_ppm",
-    "drift_ppm": "drift_ppm",
-}
-"""Maps each shrinkable field of a fault to the attribute of `Faults` that holds its strategy."""
-_STRATEGY_EXCEPTIONS: Final[dict[tuple[type, str], str]] = {
-    (DuplicateBurst, "prob_ppm"): "duplicate_ppm",
-    (DiskCorruption, "duration_ns"): "down_ms",
-    (Stall, "prob_ppm"): "stall_ppm",
-    (Stall, "delay_ns"): "stall_ms",
-}
-"""Overrides `_STRATEGY_BY_FIELD` for particular fault types."""
+_STRENGTHS: Final = (
+    *("duration_ms", "down_ms", "floor_ms", "stall_ms"),
+    *("factor_x100", "loss_ppm", "duplicate_ppm", "stall_ppm", "drift_ppm"),
+)
+"""The options whose smaller values give milder faults. Most others select something, such as a connection."""
 
 
 def narrower_faults(fault: Mutation, allowed: Faults, base: Scenario) -> Iterator[Mutation]:
@@ -61,36 +41,37 @@ def narrower_faults(fault: Mutation, allowed: Faults, base: Scenario) -> Iterato
     def has_exposed(peers: Iterable[str]) -> bool:
         return any(peer in exposed or peer.startswith("@") for peer in peers)  # "@" starts a placeholder
 
-    if isinstance(fault, LinkMutation):
-        for links in _smaller_groups(fault.links):
-            if has_exposed(link.source for link in links):
-                yield structs.replace(fault, links=links)
-    elif isinstance(fault, Cut):
-        for peers in filter(has_exposed, _smaller_groups(fault.peers_a)):
-            yield structs.replace(fault, peers_a=peers)
-        for peers in _smaller_groups(fault.peers_b):
-            yield structs.replace(fault, peers_b=peers)
-    elif isinstance(fault, Restart):
-        for peers in _smaller_groups(fault.peers):
-            yield structs.replace(fault, peers=peers, gap_ns=fault.gap_ns if len(peers) > 1 else 0)
-
-
-def _smaller_groups(targets: tuple[_Target, ...]) -> list[tuple[_Target, ...]]:
-    """Return each target alone, and then the others without it."""
-    if len(targets) == 1:
-        return []
-    alone = [(target,) for target in targets]
-    without_one = [targets[:index] + targets[index + 1 :] for index in range(len(targets))]
-    return list(dict.fromkeys([*alone, *without_one]))
+    return iter(fault.narrower(has_exposed))
 
 
 def milder_faults(fault: Mutation, allowed: Faults) -> Iterator[Mutation]:
-    """Yield variants of a fault with one smaller number."""
-    for field, usual_option in _STRATEGY_BY_FIELD.items():
-        if field in fault.__struct_fields__:
-            option = _STRATEGY_EXCEPTIONS.get((type(fault), field), usual_option)
-            for value in smaller_values(allowed, option, getattr(fault, field) or 0):
-                yield structs.replace(fault, **{field: value})
+    """Yield the variants that a fault proposes itself, and then those with one milder field, the duration first."""
+    yield from _own_variants(fault)
+    sources = fault.sources()
+    for field in sorted(sources, key=lambda field: field != "duration_ns"):
+        for value in _milder_values(sources[field], getattr(fault, field), allowed):
+            yield structs.replace(fault, **{field: value})
+
+
+def _own_variants(fault: Mutation) -> list[Mutation]:
+    """Call `milder`, which a user may have written."""
+    where = f"{type(fault).__name__}.milder"
+    try:
+        variants = list(fault.milder())
+    except Exception as error:
+        raise ArgumentError(where, f"raised {describe_exception(error)}") from error
+    for variant in variants:
+        if type(variant) is not type(fault) or (variant.at_ns, variant.peers_hit()) != (fault.at_ns, fault.peers_hit()):
+            rule = f"gives {shown(variant)}. Keep the class, the time and the peer, as `msgspec.structs.replace` does"
+            raise ArgumentError(where, rule)
+    return variants
+
+
+def _milder_values(source: Source, current: Any, allowed: Faults) -> list[Any]:
+    if isinstance(source, str):
+        return smaller_values(allowed, source, current or 0) if source in _STRENGTHS else []
+    position = source.index(current) if current in source else 0
+    return [source[index] for index in bisection_points(position)]
 
 
 def smaller_values(allowed: Faults, option: str, current: int) -> list[int]:

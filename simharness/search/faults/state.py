@@ -1,22 +1,20 @@
 """Track the active faults of a run, to decide which faults make sense next.
 
-For example, a heal needs a partition, and only a peer that is up can be killed. The strategies and
-preconditions in this package ask `FaultState` such questions. A fault *kind* is the name of a fault
+For example, a heal needs a partition, and only a peer that is up can be killed. Fault classes
+ask `FaultState` such questions, through the interface `Targets`. A fault *kind* is the name of a fault
 class, such as `peer_kill`, whereas a *host kind* is the type of a peer.
 """
 
 from collections.abc import Collection, Mapping
 from functools import cached_property
 
-from simharness.simulator.hosts.kind import Kind, accepted_mutations
+from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.scenario.fault_ends import active_after
-from simharness.simulator.scenario.mutations import (
-    Cut,
-    Mutation,
-    PeerResurrect,
-    PeerStop,
-    RelayKill,
-)
+from simharness.simulator.scenario.faults.network import Cut
+from simharness.simulator.scenario.faults.peers import PeerResurrect, PeerStop
+from simharness.simulator.scenario.faults.relays import RelayKill
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario.topology import RelayedRoute, Topology
 from simharness.support.errors import ArgumentError
@@ -48,7 +46,7 @@ class FaultState:
             raise ArgumentError("sim.faults(peers)", rule)
         self.relays = tuple(relay.id for relay in scenario.relays)
         self._topology = Topology(scenario)
-        self._accepted = {peer.id: accepted_mutations(kinds[peer.kind]) for peer in scenario.peers}
+        self._host_kinds = {peer.id: kinds[peer.kind] for peer in scenario.peers}
         self.in_force: tuple[Mutation, ...] = ()
         """The faults that stay active until another mutation ends them, such as partitions."""
         self.busy_until_ns = 0
@@ -100,15 +98,15 @@ class FaultState:
 
     def all_accept(self, kind: str) -> bool:
         """Return whether every exposed peer accepts this fault kind."""
-        return all(kind in self._accepted[peer] for peer in self.exposed)
+        return all(self.accepts(kind, peer) for peer in self.exposed)
 
     def accepts(self, kind: str, peer: str) -> bool:
         """Tell whether the host kind of a peer accepts a kind of mutation."""
-        return kind in self._accepted[peer]
+        return fault_class(kind).is_accepted_by(self._host_kinds[peer])
 
     def takes(self, kind: str, peer: str) -> bool:
         """Return whether a fault of this kind may hit a peer right now."""
-        if peer not in self.exposed or kind not in self._accepted[peer]:
+        if peer not in self.exposed or not self.accepts(kind, peer):
             return False
         if kind == PeerResurrect.kind:
             return not self.is_up(peer)

@@ -17,26 +17,18 @@ from simharness.search.example.fault_injector import FaultInjector
 from simharness.search.example.simulation import Simulation
 from simharness.search.nemesis.plans import Cue, Plan, Step, Window, draw_plan
 from simharness.search.nemesis.targets import Situation, faults_of_step, peers_in_role
-from simharness.simulator.scenario.mutations import (
-    After,
-    Cut,
-    DiskCorruption,
-    Heal,
-    Mutation,
-    PeerKill,
-    PeerMutation,
-    PeerStop,
-    Restart,
-    kind_of,
-    kinds_in,
-)
+from simharness.simulator.scenario.faults.disks import DiskCorruption
+from simharness.simulator.scenario.faults.network import Cut, Heal, OneWayCut, Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerStop, Restart
+from simharness.simulator.scenario.mutations import Mutation, PeerMutation, kind_of
+from simharness.simulator.scenario.triggers import After
 from simharness.support.units import NS_PER_MS
 
 _CUE_TIMEOUT_NS: Final = 500 * NS_PER_MS
 """How long an incident waits for its cue. Then it begins without one."""
 _MAX_STEPS_WITHOUT_WORK: Final = 3
 """Once the workload has ended, a plan goes on only if it has taken fewer steps. Each fault keeps the window open for longer."""
-_CUTS: Final = kinds_in(Cut)
+_CUTS: Final = (Partition.kind, OneWayCut.kind)
 _ALWAYS_RARE: Final = 2
 """The first messages of each kind count as rare too, since a short run has no frequent kinds."""
 

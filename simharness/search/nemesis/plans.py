@@ -28,21 +28,9 @@ from simharness.search.draws._hypothesis import Draws
 from simharness.search.draws.numbers import POOL, seeds
 from simharness.search.faults.allowed import ENDS, Faults
 from simharness.search.faults.state import FaultState
-from simharness.simulator.scenario.mutations import (
-    ClockFault,
-    DiskCorruption,
-    DiskCrash,
-    OneWayCut,
-    Partition,
-    PeerPause,
-    PeerSlow,
-    PeerStop,
-    ProcessExit,
-    Restart,
-    SlowDisk,
-    Stall,
-    kinds_in,
-)
+from simharness.simulator.plugins.fault_classes import fault_class
+from simharness.simulator.scenario.faults.disks import DiskCorruption
+from simharness.simulator.scenario.faults.peers import PeerPause, PeerStop, Restart
 from simharness.support.units import NS_PER_MS
 
 
@@ -140,15 +128,9 @@ class Window(NamedTuple):
 
 _KIND_COUNTS: Final = (1, 2, 2, 3)
 """Few kinds per example make it likely that two particular faults meet (swarm testing, Groce et al. 2012)."""
-_KIND_WEIGHTS: Final = {
-    **dict.fromkeys(kinds_in(Partition, PeerPause, Restart), 12),
-    **dict.fromkeys(kinds_in(OneWayCut, ProcessExit, DiskCrash), 2),
-}
-"""Most known bugs of replicated systems need a partition, a pause or a crash. Other kinds have the weight 1."""
-_BACKGROUND_KINDS: Final = kinds_in(Stall, SlowDisk, PeerSlow, ClockFault)
-_REBOOTS: Final = kinds_in(Restart, DiskCorruption)
-"""The kinds whose duration is the time for which a peer is down."""
-_HALTS: Final = kinds_in(PeerPause, PeerStop, Restart, DiskCorruption)
+_REBOOTS: Final = (Restart, DiskCorruption)
+"""The faults whose duration is the time for which a peer is down."""
+_HALTS: Final = (PeerPause, PeerStop, *_REBOOTS)
 _FURTHER_INCIDENTS: Final = (0, 5, 5)
 """Some bugs need the same incident many times. The others are found sooner if the incidents differ."""
 _HAS_KIND: Final = (True, True, True, False)
@@ -187,7 +169,7 @@ def draw_plan(draws: Draws, window: Window) -> Plan:
 
 def _draw_kinds(draws: Draws, kinds: Sequence[str]) -> list[str]:
     """Draw a few different kinds."""
-    candidates = [kind for kind in kinds for _ in range(_KIND_WEIGHTS.get(kind, 1))]
+    candidates = [kind for kind in kinds for _ in range(fault_class(kind).plan_weight)]
     chosen = []
     for _ in range(draws.pick([count for count in _KIND_COUNTS if count <= len(kinds)])):
         chosen.append(draws.pick(candidates))
@@ -204,7 +186,7 @@ def _draw_incident(draws: Draws, kinds: Sequence[str], allowed: Faults) -> Incid
     steps: list[Step] = []
     delays_ms = sorted([draws.pick(_DELAYS_MS) for _ in kinds])
     for kind, delay_ms in zip(draws.shuffled(kinds), delays_ms, strict=True):
-        if kind in _REBOOTS:
+        if issubclass(fault_class(kind), _REBOOTS):
             # Keep it short, so that the peer is back while the others still rely on its promises.
             duration_ms = min([draws(allowed.down_ms) for _ in range(_CANDIDATES)])
         else:
@@ -223,7 +205,7 @@ def _draw_role(draws: Draws, cue: Cue, kind: str, previous: Step | None) -> Role
         if cue is Cue.MESSAGE:
             return draws.pick((Role.ACTOR, Role.RECEIVER))
         return draws.pick((Role.ACTOR, Role.ACTOR, role))
-    if kind in _HALTS and previous.kind in _HALTS:
+    if issubclass(fault_class(kind), _HALTS) and issubclass(fault_class(previous.kind), _HALTS):
         return _COUNTERPARTS.get(
             previous.role, Role.LEADER
         )  # on one peer, the second fault would only replace the first
@@ -237,7 +219,7 @@ def _draw_background(draws: Draws, window: Window) -> tuple[Step, ...]:
     work_ms = window.work_ns // NS_PER_MS
     steps = []
     for kind in window.allowed.kinds:
-        if kind in _BACKGROUND_KINDS and draws.pick(chances):
+        if fault_class(kind).is_background and draws.pick(chances):
             # It should last as long as the work, and not much longer.
             candidates = sorted([draws(window.allowed.duration_ms) for _ in range(_CANDIDATES)])
             duration_ms = next((ms for ms in candidates if ms >= work_ms), candidates[-1])

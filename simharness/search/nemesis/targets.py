@@ -13,21 +13,14 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from simharness.search.draws._hypothesis import Draws
-from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
+from simharness.search.faults.strategies import faults_of_kind
 from simharness.search.nemesis.plans import Role, Step, Window
+from simharness.simulator.plugins.fault_classes import fault_class
+from simharness.simulator.scenario.faults.network import Cut, OneWayCut, RelayBuffer
+from simharness.simulator.scenario.faults.peers import Restart
 from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import (
-    ConnectionFault,
-    Cut,
-    LinkMutation,
-    Mutation,
-    OneWayCut,
-    PeerMutation,
-    RelayBuffer,
-    Restart,
-    TimedFault,
-)
+from simharness.simulator.scenario.mutations import LinkMutation, Mutation, PeerMutation
 from simharness.support.units import NS_PER_MS
 
 
@@ -85,12 +78,10 @@ def faults_of_step(
 ) -> list[Mutation]:
     """Return the faults of a step, without their repairs. There are none if its kind is impossible at its target."""
     state = window.state
-    if not FAULTS[step.kind].possible(state):
+    if not fault_class(step.kind).is_possible(state):
         return []
-    fault = draws(FAULTS[step.kind].draws(window.allowed, state, at_ns))
     duration_ns = step.duration_ms * NS_PER_MS
-    if isinstance(fault, TimedFault):
-        fault = replace(fault, duration_ns=duration_ns)
+    fault = draws(faults_of_kind(step.kind, window.allowed, state, at_ns)).with_duration(duration_ns)
 
     if isinstance(fault, Cut):
         return _aim_cut(fault, target, situation, state, draws)
@@ -105,10 +96,8 @@ def faults_of_step(
     peers = [peer for peer in target if state.takes(step.kind, peer)]
     if isinstance(fault, Restart):
         return [replace(fault, peers=(peer,), down_ns=duration_ns, gap_ns=0) for peer in peers]
-    if isinstance(fault, ConnectionFault):
-        return [replace(fault, peer=peer, other=_other_end(peer, situation)) for peer in peers]
     if isinstance(fault, PeerMutation):
-        return [replace(fault, peer=peer) for peer in peers]
+        return list(fault.at_peers({peer: _other_end(peer, situation) for peer in peers}))
     return [fault]  # it hits a relay or a kind of message, which have no roles
 
 

@@ -21,8 +21,10 @@ from simharness.simulator.engine.execution import Termination
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.rng.streams import RedrawnRoot
 from simharness.simulator.scenario.assertions import ReplayingAssertion
-from simharness.simulator.scenario.mutations import GiveCommand, Mutation, Triggered, mutation_of
+from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario, faults_of
+from simharness.simulator.scenario.triggers import Triggered, mutation_of
 from simharness.support.units import NS_PER_MS
 
 _IMPAIRMENTS: Final = (

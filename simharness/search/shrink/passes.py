@@ -6,8 +6,7 @@ Nothing here runs a scenario. Most passes yield several candidates, the most amb
 A scenario's *mutations* are either timed, or `Triggered` by the nth occurrence of an event.
 `faults_of` lists the timed ones first, and all indices here refer to that list. An *end* is a
 mutation that repairs a fault, as a heal ends a partition. A fault and its ends are removed
-together, because removing only the end would make the scenario harsher. In a service test, a
-trigger can also be the nth *visit* of a *site*, such as a certain request between two services.
+together, because removing only the end would make the scenario harsher.
 
 A triggered fault may name its target with a *placeholder*, such as `RECORDER` for the peer that
 recorded the event.
@@ -26,23 +25,13 @@ from msgspec.structs import replace
 from simharness.search.shrink.signature import counts_program_failures
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.checks.evaluation import StreamingEvaluator
-from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.rng.streams import Stream
 from simharness.simulator.scenario.assertions import Assertion, ReplayingAssertion
 from simharness.simulator.scenario.fault_ends import target_of
-from simharness.simulator.scenario.mutations import (
-    OTHERS,
-    RECORDER,
-    SAME_KIND,
-    Mutation,
-    ProcessSignal,
-    Stall,
-    Triggered,
-    kind_of,
-    mutation_of,
-    resolve_targets,
-)
+from simharness.simulator.scenario.faults.peers import ProcessSignal
+from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario, faults_of
+from simharness.simulator.scenario.triggers import OTHERS, RECORDER, SAME_KIND, Triggered, mutation_of
 
 _Item = TypeVar("_Item")
 _Entry = TypeVar("_Entry", bound=Struct)
@@ -290,52 +279,6 @@ def renumber_triggers(scenario: Scenario, numbers: Mapping[int, int]) -> Scenari
         for entry in scenario.triggered
     ]
     return replace(scenario, triggered=tuple(moved))
-
-
-def at_first_visits(scenario: Scenario) -> Scenario:
-    """Move each fault to the first visit of its site, and each single stall to the first visit of its line.
-
-    A fault at the third visit needs three requests, and so would keep the arguments of a service test from shrinking.
-    """
-
-    def moved(entry: Mutation | Triggered) -> Mutation | Triggered:
-        if isinstance(entry, Stall) and entry.line is not None:
-            # Starting at 0 is safe: the test function only stalls inside `world.faults` blocks.
-            return replace(entry, at_ns=0, duration_ns=entry.at_ns + entry.duration_ns, nth=1)
-        if not isinstance(entry, Triggered):
-            return entry
-        after = entry.after if entry.after.site is None else replace(entry.after, nth=1)
-        fault = entry.mutation
-        if isinstance(fault, Stall) and fault.line is not None:
-            fault = replace(fault, duration_ns=after.delay_ns + fault.duration_ns, nth=1)
-            after = replace(after, delay_ns=0)
-        return Triggered(after=after, mutation=fault)
-
-    return with_mutations(scenario, [*dict.fromkeys(map(moved, faults_of(scenario)))])
-
-
-def after_requests(scenario: Scenario) -> Iterator[Scenario]:
-    """Move a fault and its end from a reply to the request.
-
-    A pause after a reply delays only the next request, so the test needs two. After the request, one is enough.
-    """
-    services = driver_kind().groups(scenario) if scenario.test else {}
-    kinds = {peer.id: peer.kind for peer in scenario.peers}
-    for site, nth in dict.fromkeys((entry.after.site, entry.after.nth) for entry in scenario.triggered):
-        if site is None or site.type != "reply":
-            continue
-        request = replace(site, service=site.other, type="request", other=site.service)
-        # `RECORDER` was the server, and would now be the client. So the fault names a replica of the server.
-        for server in [peer for peer in kinds if services.get(peer, peer) == site.service]:
-            moved: list[Triggered] = []
-            for entry in scenario.triggered:
-                if (entry.after.site, entry.after.nth) == (site, nth):
-                    after = replace(entry.after, site=request)
-                    targets = resolve_targets(entry.mutation, 0, server, kinds)
-                    moved += [Triggered(after=after, mutation=mutation) for mutation in targets]
-                else:
-                    moved.append(entry)
-            yield replace(scenario, triggered=tuple(moved))
 
 
 def chunks(length: Callable[[], int]) -> Iterator[tuple[int, int]]:

@@ -14,11 +14,9 @@ from typing import NamedTuple
 
 from simharness.search.shrink import passes
 from simharness.simulator.plugins.driver_kind import driver_kind
-from simharness.simulator.scenario.mutations import (
-    Mutation,
-    Triggered,
-)
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.triggers import Triggered
 
 
 class _Role(NamedTuple):

@@ -22,8 +22,10 @@ from simharness.search.shrink import passes
 from simharness.search.shrink.passes import FaultIndices, timing_of
 from simharness.search.shrink.peer_renamings import have_same_role
 from simharness.simulator.rng.streams import Stream
-from simharness.simulator.scenario.mutations import After, Mutation, ProcessSignal, Triggered, mutation_of
+from simharness.simulator.scenario.faults.peers import ProcessSignal
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario, faults_of
+from simharness.simulator.scenario.triggers import After, Triggered, mutation_of
 from simharness.support.units import NS_PER_MS, U63_MAX
 
 PlanStep = tuple[FaultIndices, ...]

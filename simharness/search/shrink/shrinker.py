@@ -27,8 +27,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from simharness.processes.faults import single_stalls
-from simharness.search.shrink import passes, plan_steps, resampling
+from simharness.search.shrink import passes, plan_steps, random_faults, resampling
 from simharness.search.shrink.candidate_runs import CandidateRunner, ShrinkBudget
 from simharness.search.shrink.origin import Candidate, Origin
 from simharness.search.shrink.plan_steps import PlanStep
@@ -44,6 +43,7 @@ from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
 from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.plugins.external_peers import (
     are_all_external,
     may_use_snapshots,
@@ -230,8 +230,7 @@ class Shrinker:
             self._as_plan_pass(lambda scenario, steps: self.best.origin.with_last_steps_moved(scenario, steps)),  # noqa: PLW0108  # the origin changes
             self._as_plan_pass(plan_steps.without_steps),
             self._as_plan_pass(plan_steps.with_smaller_steps),
-            self._as_pass(lambda scenario: single_stalls.with_single_stalls(scenario, self.failure.stalls)),
-            self._as_pass(self._with_single_triggered_stalls),
+            self._as_pass(lambda scenario: random_faults.with_single_faults(scenario, self.failure)),
             self._as_pass(passes.without_peers),
             lambda: resampling.with_fewer_peers(self.best),
         ]
@@ -242,7 +241,7 @@ class Shrinker:
             self._as_pass(passes.without_spare_ends),
             self._as_pass(lambda scenario: self.best.origin.narrower(scenario)),  # noqa: PLW0108  # the origin changes
             self._as_pass(lambda scenario: self.best.origin.milder(scenario)),  # noqa: PLW0108  # the origin changes
-            self._as_pass(passes.after_requests),
+            self._as_pass(lambda scenario: driver_kind().with_simpler_sites(scenario) if scenario.test else ()),
             lambda: self.best.origin.with_earlier_steps(self.best.scenario),
         ]
 
@@ -285,9 +284,6 @@ class Shrinker:
             self._minimise(removals)
         if self._accept_first(self._with_fixed_times(self._removable_count - 1)):
             self._minimise(removals)
-
-    def _with_single_triggered_stalls(self, scenario: Scenario) -> Iterator[Scenario]:
-        return single_stalls.with_single_stalls_after_events(scenario, self.failure.stalls, self.failure.aimed)
 
     def _shrink_values(self) -> bool:
         """Let the origin simplify what was drawn, with no more peers and faults than before. Tell whether it could."""

@@ -24,7 +24,6 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Any, Final, NamedTuple
 
-from simharness.processes.shared.program_events import PROGRAM_STALLED
 from simharness.simulator.bundle.event_encoding import snapshot_object
 from simharness.simulator.checks.claims import RULES_HOLD
 from simharness.simulator.checks.counts import EventCount
@@ -39,8 +38,9 @@ from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.rng.streams import RedrawnRoot
 from simharness.simulator.run import engine_for
 from simharness.simulator.scenario.assertions import Assertion, Verdict
-from simharness.simulator.scenario.mutations import Mutation, Triggered, as_table, kind_of
-from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.mutations import Mutation, as_table, kind_of
+from simharness.simulator.scenario.scenario import Scenario, faults_of
+from simharness.simulator.scenario.triggers import Triggered, mutation_of
 from simharness.support.errors import EngineAbort
 
 _EXCEPTION: Final = re.compile(r"(\w+).*?( \([^()]+, line \d+\))?")
@@ -94,8 +94,8 @@ class Reproduction(NamedTuple):
     """The triggered faults that fired before the run ended, or None if that is not known."""
     aimed: tuple[tuple[Triggered, Mutation], ...] = ()
     """Pairs of a triggered fault and the mutation that it became, with an actual time and target."""
-    stalls: tuple[EventRecord, ...] = ()
-    """The stalls of programs until the run ended."""
+    strikes: tuple[EventRecord, ...] = ()
+    """The records of each fault's `strike_event` until the run ended."""
     identity: Identity | None = None
     """The identity of the failed assertion; None for an abort."""
     has_forbidden_fault: bool = False
@@ -189,7 +189,7 @@ def first_failure(
         if scenario.test is not None:
             wanted = None
         elif wanted is not None:
-            wanted = wanted | {PROGRAM_STALLED}
+            wanted = wanted | watcher.strike_events
         engine = engine_for(scenario, kinds, watcher, evaluator=watcher, root=root, limits=limits, wanted_events=wanted)
         end = drive(engine)
     except EngineAbort as abort:
@@ -200,7 +200,7 @@ def first_failure(
             decided_ns=at_ns,
             host=abort.host_id,
             aimed=() if engine is None else engine.aimed_triggers(),
-            stalls=tuple(watcher.stalls),
+            strikes=tuple(watcher.strikes),
             label=abort_label(abort, scenario),
             has_forbidden_fault=watcher.has_forbidden_fault(at_ns),
         )
@@ -237,7 +237,7 @@ def _first_failed_assertion(
         decided_ns=decided_ns,
         applied=engine.applied_triggers(),
         aimed=engine.aimed_triggers(),
-        stalls=tuple(watcher.stalls),
+        strikes=tuple(watcher.strikes),
         identity=identity_of(assertion, scenario),
         has_forbidden_fault=watcher.has_forbidden_fault(end.at_ns),
         label=label,
@@ -259,7 +259,8 @@ class _FailureWatcher:
         self.observe = self.evaluator.observe
         self.first_failed: int | None = None
         """The index of the first assertion that failed during the run. Once set, it never changes."""
-        self.stalls: list[EventRecord] = []
+        self.strike_events = {event for entry in faults_of(scenario) if (event := mutation_of(entry).strike_event)}
+        self.strikes: list[EventRecord] = []
         self._scenario = scenario
         self._test_events: list[EventRecord] = []
         """All events of a service test, from which its driver learns which faults are allowed."""
@@ -267,15 +268,15 @@ class _FailureWatcher:
         """The `ProgramFailed` events, keyed as a verdict's evidence refers to them."""
 
     def write_record(self, record: Record) -> None:
-        """Store only the failures and the stalls of programs, and the events of a service test."""
+        """Store only the failures of programs, the strikes of faults, and the events of a service test."""
         if type(record) is SnapshotRecord:
             snapshot_object(record)  # aborts as a bundle does, even if no assertion reads the snapshot
         elif type(record) is EventRecord:
             kind = record.event.get("kind")
             if kind == PROGRAM_FAILED:
                 self.program_failures[f"record:{record.sequence}"] = record.event
-            elif kind == PROGRAM_STALLED:
-                self.stalls.append(record)
+            elif kind in self.strike_events:
+                self.strikes.append(record)
             if self._scenario.test is not None:
                 self._test_events.append(record)
 

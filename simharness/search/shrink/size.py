@@ -7,12 +7,10 @@ a repair or a command, and a *step* is a recorded call of a state machine's rule
 
 from typing import Final, NamedTuple
 
-from msgspec.structs import asdict
-
-from simharness.processes.faults import single_stalls
 from simharness.search.shrink.origin import Candidate
-from simharness.simulator.scenario.mutations import mutation_of
+from simharness.search.shrink.random_faults import count_random_faults
 from simharness.simulator.scenario.scenario import faults_of
+from simharness.simulator.scenario.triggers import mutation_of
 
 SMALL_RESULT: Final = 3
 """With this few faults left, a failure is easy to read, and resampling rarely removes another."""
@@ -22,8 +20,8 @@ class Size(NamedTuple):
     """The complexity of a candidate. Sizes compare field by field, so earlier fields matter more."""
 
     peers: int
-    random_stalls: int
-    """Ranks above `mutations`, so that one random stall may be replaced with many single stalls."""
+    random_faults: int
+    """Ranks above `mutations`, so that one random fault may be replaced with many single ones."""
     mutations: int
     steps: int
     rule_steps: int
@@ -31,8 +29,8 @@ class Size(NamedTuple):
     """The sum of all numbers and lengths in the mutations. It falls when a fault gets milder."""
     trigger_occurrences: int
     """The sum of n over all mutations that wait for the nth occurrence of an event."""
-    reply_triggers: int
-    """The number of mutations that wait for a reply. Waiting for the request is simpler."""
+    site_complexity: int
+    """The sum of `Site.complexity` over all mutations that wait for a site."""
     trigger_delays_ns: int
     """The sum of the delays between events and their mutations. It falls when a repair comes earlier."""
     step_times_ns: int
@@ -42,32 +40,25 @@ class Size(NamedTuple):
     @property
     def peers_and_faults(self) -> tuple[int, int, int]:
         """The leading fields, which simpler drawn values must not make worse."""
-        return self.peers, self.random_stalls, self.mutations
+        return self.peers, self.random_faults, self.mutations
 
 
 def measure(candidate: Candidate) -> Size:
     """Return the size of a candidate. A pass must lower it, which guarantees termination."""
     scenario, origin = candidate
     mutations = faults_of(scenario)
-    magnitudes = [_magnitude(value) for entry in mutations for value in asdict(mutation_of(entry)).values()]
     triggers = [entry.after for entry in scenario.triggered]
     return Size(
         peers=len(scenario.peers),
-        random_stalls=single_stalls.count_random_stalls(scenario),
+        random_faults=count_random_faults(scenario),
         mutations=len(mutations),
         steps=len(origin.steps),
         rule_steps=origin.rule_steps,
-        mutation_magnitudes=sum(magnitudes),
+        mutation_magnitudes=sum(mutation_of(entry).magnitude() for entry in mutations),
         trigger_occurrences=sum(trigger.nth for trigger in triggers),
-        reply_triggers=sum(trigger.site.type == "reply" for trigger in triggers if trigger.site),
+        site_complexity=sum(trigger.site.complexity for trigger in triggers if trigger.site),
         trigger_delays_ns=sum(trigger.delay_ns for trigger in triggers),
         step_times_ns=sum(step.at_ns for step in origin.steps),
         snapshots=len(scenario.snapshots),
         duration_ns=scenario.duration_ns,
     )
-
-
-def _magnitude(value: object) -> int:
-    if isinstance(value, int):
-        return abs(value)
-    return len(value) if isinstance(value, tuple | str | bytes) else int(bool(value))

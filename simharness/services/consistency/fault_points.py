@@ -26,7 +26,7 @@ from simharness.services.consistency.serial_runs import SerialRuns
 from simharness.services.faults.fault_variant import FaultVariant
 from simharness.services.faults.variant_faults import faults_for, variants_at
 from simharness.services.shared.service_table import Disturbance, TrialFault
-from simharness.simulator.scenario.mutations import Triggered
+from simharness.simulator.scenario.triggers import Triggered
 from simharness.support.units import NS_PER_MS
 
 _VARIANTS: Final[Mapping[tuple[Disturbance, str], FaultVariant]] = {

@@ -29,8 +29,8 @@ from simharness.services.consistency.serial_run_cache import RunName, SerialRunK
 from simharness.services.shared.commands import COMMAND_PORT, command_name
 from simharness.services.shared.service_table import ConsistencyTrial, TrialFault, replica_ids, table_of
 from simharness.simulator.engine.records import Record
-from simharness.simulator.scenario.mutations import Triggered
 from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits
+from simharness.simulator.scenario.triggers import Triggered
 from simharness.simulator.scenario_files.emit import emit
 from simharness.support.errors import ArgumentError
 from simharness.support.run_context.debugging import debugging

@@ -7,13 +7,13 @@ sample of the values of each option that the test has set (see `guest/fault_opti
 from collections.abc import Mapping
 from typing import Any, Final
 
+from simharness.processes.outages import MAX_SHORT_NS
 from simharness.search.draws.numbers import pick
 from simharness.search.faults.allowed import Faults, durations_up_to
-from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
-from simharness.services.faults.long_faults import MAX_SHORT_NS
-from simharness.services.shared import world_requests
+from simharness.services.shared.world_requests import BLOCK_FAULTS
 from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.run import kinds_of
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import ArgumentError
@@ -26,7 +26,7 @@ NO_BLOCK: Final[Mapping[str, Any]] = {"outage_ns": MAX_SHORT_NS}
 
 
 def faults_of_block(block: Mapping[str, Any]) -> Faults:
-    """Return the ranges of a block. Its `kinds` are all that `world.faults` offers, so the caller must narrow them."""
+    """Return the ranges of a block. Its `kinds` are all of ours that `world.faults` offers, so the caller must narrow them."""
     outage_ms = block["outage_ns"] // NS_PER_MS
     durations_ms = durations_up_to(outage_ms)
     options: dict[str, Any] = {
@@ -36,7 +36,8 @@ def faults_of_block(block: Mapping[str, Any]) -> Faults:
     }
     options |= {name: pick(tuple(values)) for name, values in block.get("ranges", {}).items()}
     events = block.get("events", ())
-    faults = Faults(kinds=world_requests.FAULTS, events=None if events is None else tuple(events), **options)
+    kinds = tuple([cls.kind for cls in BLOCK_FAULTS])
+    faults = Faults(kinds=kinds, events=None if events is None else tuple(events), **options)
     return faults.limited_to(outage_ms)
 
 
@@ -55,5 +56,5 @@ def require_possible_kinds(block: Mapping[str, Any], base: Scenario, host_kinds:
     """
     state = FaultState(base, kinds_of(base, host_kinds), block["peers"])
     for kind in block["faults"]:
-        if block["peers"] and not FAULTS[kind].possible(state):
+        if block["peers"] and not fault_class(kind).is_possible(state):
             raise ArgumentError("world.faults", f"{kind} is not possible on this system")

@@ -11,14 +11,15 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from simharness.processes.outages import MAX_SHORT_NS
 from simharness.processes.shared.interactions import Interaction
 from simharness.processes.shared.service_events import FAULTS_BEGAN, TEST_PEER
 from simharness.services.faults.block_options import longest_ns
-from simharness.services.faults.long_faults import MAX_SHORT_NS
 from simharness.services.faults.planned_example import Isolation
 from simharness.services.shared.service_table import table_of
-from simharness.simulator.scenario.mutations import After, Heal, Partition, Triggered
+from simharness.simulator.scenario.faults.network import Heal, Partition
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.triggers import After, Triggered
 
 
 def cluster_of(

@@ -22,22 +22,16 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
-from simharness.processes.shared.interactions import Site, interaction_of
+from simharness.processes.faults.delays import Stall
+from simharness.processes.shared.interactions import interaction_of
 from simharness.processes.shared.service_events import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
 from simharness.services.faults.long_faults import fault_lengths_ns
 from simharness.services.shared.service_table import table_of
 from simharness.simulator.engine.records import EventRecord, Record
-from simharness.simulator.scenario.mutations import (
-    RECORDER,
-    Mutation,
-    ProcessExit,
-    ProcessSignal,
-    Stall,
-    TimedFault,
-    Triggered,
-    kind_of,
-)
+from simharness.simulator.scenario.faults.peers import ProcessExit, ProcessSignal
+from simharness.simulator.scenario.mutations import Mutation, TimedFault, kind_of
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.triggers import RECORDER, Site, Triggered
 from simharness.support.units import NS_PER_MS
 
 STALL_AS_CLIENT_NS: Final = 100 * NS_PER_MS

@@ -31,7 +31,6 @@ from simharness.processes.shared.service_events import (
 )
 from simharness.search.coverage.counters import count
 from simharness.search.faults.effects import Effects
-from simharness.search.faults.kinds import FAULTS
 from simharness.services.faults.clusters import cluster_of, isolations
 from simharness.services.faults.planned_example import FaultPoint, Findings, Outline, PlannedExample, PlannedFault
 from simharness.services.faults.variant_faults import LISTED_KINDS, faults_for, peers_with_power_loss, variants_at
@@ -39,8 +38,11 @@ from simharness.services.shared.service_table import table_of
 from simharness.simulator.engine.records import EventRecord, MutationRecord
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.fault_ends import ends
-from simharness.simulator.scenario.mutations import LatencySpike, Mutation, Restart, kind_of, resolve_targets
+from simharness.simulator.scenario.faults.network import LatencySpike
+from simharness.simulator.scenario.faults.peers import Restart
+from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.triggers import resolve_targets
 
 
 class _TimedPoint(NamedTuple):
@@ -63,7 +65,7 @@ def read_findings(planned: PlannedExample, run: Run, effects: Effects, without_f
         fault = _resolve_fault(planned.faults[-1], scenario, timed_points)
         if fault is not None:
             was_applied = fault.at_ns <= run.termination.at_ns
-            findings.has_effect = was_applied and bool(FAULTS[kind_of(fault)].effect(fault, effects))
+            findings.has_effect = was_applied and bool(fault.count_effects(effects))
             if len(planned.faults) == 1:
                 _add_points(findings, _first_visits_after(fault.at_ns, timed_points), scenario, without_files)
     else:

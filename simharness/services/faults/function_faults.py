@@ -19,8 +19,8 @@ from typing import Any, Final
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.processes.faults.while_working import WorkSchedule
-from simharness.processes.shared.program_events import PROGRAM_STALLED
+from simharness.processes.faults.delays import PROGRAM_STALLED, Stall
+from simharness.processes.faults.timing import WorkSchedule
 from simharness.processes.shared.service_events import (
     FAULTS_BEGAN,
     FAULTS_ENDED,
@@ -35,7 +35,7 @@ from simharness.search.faults.allowed import Faults
 from simharness.services.faults.fault_blocks import STALL_AS_CLIENT_NS
 from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.simulator.engine.records import EventRecord, Record
-from simharness.simulator.scenario.mutations import PeerPause, Stall
+from simharness.simulator.scenario.faults.peers import PeerPause
 from simharness.support.units import NS_PER_MS, PPM
 
 _TOTAL_ALONE_MS: Final = 4_000

@@ -11,13 +11,16 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from simharness.processes.outages import MAX_SHORT_NS
 from simharness.services.shared.service_table import TIMEOUT_FACTOR, table_of
 from simharness.simulator.scenario.fault_ends import ends
-from simharness.simulator.scenario.mutations import ProcessSignal, Restart, TimedFault, Triggered
+from simharness.simulator.scenario.faults.custom import CustomFault
+from simharness.simulator.scenario.faults.peers import Restart
+from simharness.simulator.scenario.mutations import TimedFault
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.triggers import Triggered
 from simharness.support.units import NS_PER_S
 
-MAX_SHORT_NS: Final = 10 * NS_PER_S
 MAX_SHUTDOWN_NS: Final = 60 * NS_PER_S
 """The most time that a slow shutdown without a grace period may add, for example to finish a job."""
 
@@ -28,7 +31,7 @@ def fault_lengths_ns(entries: Sequence[Triggered], scenario: Scenario) -> dict[T
 
 
 def _length_ns(fault: Triggered, later_entries: Sequence[Triggered], scenario: Scenario) -> int:
-    if isinstance(fault.mutation, TimedFault | Restart):
+    if isinstance(fault.mutation, TimedFault | Restart | CustomFault):
         return fault.mutation.over_ns()
     if fault.mutation.is_end(scenario):
         return 0
@@ -40,14 +43,6 @@ def _length_ns(fault: Triggered, later_entries: Sequence[Triggered], scenario: S
         if has_same_trigger and gap_ns > 0 and ends(other.mutation, fault.mutation, scenario):
             return gap_ns
     return 0
-
-
-def short_shutdown_end_ns(fault: ProcessSignal) -> int:
-    """Return the time at which an unfinished shutdown becomes a long fault.
-
-    From then on its actual length counts, rather than its grace period, which may be hours.
-    """
-    return fault.at_ns + min(fault.grace_ns or MAX_SHORT_NS, MAX_SHORT_NS)
 
 
 def with_backoff_ns(length_ns: int) -> int:

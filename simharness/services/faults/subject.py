@@ -36,7 +36,6 @@ from simharness.processes.shared.service_events import (
     WORKLOAD_ENDED,
 )
 from simharness.search.example.simulation import Simulation
-from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
 from simharness.search.nemesis.leaders import Leaders
 from simharness.search.nemesis.nemesis import MessageCounts, Moment
@@ -46,8 +45,10 @@ from simharness.services.faults.planned_example import Outline
 from simharness.services.faults.variant_faults import IN_FLIGHT_NS, with_grace
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.run import kinds_of
-from simharness.simulator.scenario.mutations import After, Mutation, Triggered
+from simharness.simulator.scenario.mutations import Mutation
+from simharness.simulator.scenario.triggers import After, Triggered
 from simharness.support.units import NS_PER_S
 
 _MIN_STEPS: Final = 6
@@ -123,7 +124,7 @@ class ServiceSubject:
         base = self._run.base
         # The state is never updated, since the nemesis knows which peers it has stopped.
         state = FaultState(base, kinds_of(base, self._host_kinds), block["peers"])
-        kinds = tuple([kind for kind in block["faults"] if FAULTS[kind].possible(state)])
+        kinds = tuple([kind for kind in block["faults"] if fault_class(kind).is_possible(state)])
         if not kinds:
             return
         work_ns = self._outline.work_ns_of(self._block_count - 1)

@@ -29,32 +29,19 @@ from typing import Any, Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
+from simharness.processes.faults.delays import Stall
+from simharness.processes.faults.sockets import ConnectionDrop, ConnectionFault, ConnectionReset
+from simharness.processes.outages import MAX_SHORT_NS
 from simharness.processes.shared.interactions import AT_STATEMENT, INTERACTION, Interaction
 from simharness.services.faults.block_options import longest_ns
 from simharness.services.faults.fault_variant import FaultVariant
-from simharness.services.faults.long_faults import MAX_SHORT_NS
 from simharness.services.shared.service_table import table_of
+from simharness.simulator.scenario.faults.network import LatencySpike, OneWayCut, Partition
+from simharness.simulator.scenario.faults.peers import PeerPause, ProcessExit, ProcessSignal, Restart, kills_child
 from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import (
-    RECORDER,
-    After,
-    ConnectionDrop,
-    ConnectionFault,
-    ConnectionReset,
-    LatencySpike,
-    Mutation,
-    OneWayCut,
-    Partition,
-    PeerPause,
-    ProcessExit,
-    ProcessSignal,
-    Restart,
-    Stall,
-    Triggered,
-    kills_child,
-    kind_of,
-)
+from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.triggers import RECORDER, After, Triggered
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
 IN_FLIGHT_NS: Final = 1_000

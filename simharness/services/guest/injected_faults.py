@@ -7,17 +7,14 @@ from typing import Any, NoReturn
 
 import msgspec
 
+from simharness.processes.faults.sockets import ConnectionFault
 from simharness.processes.shared.service_events import TEST_PEER
+from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.system.definitions import ServiceSystem
-from simharness.simulator.scenario.mutations import (
-    FAULT_TYPES,
-    ConnectionFault,
-    Mutation,
-    PeerMutation,
-    PeerResurrect,
-    Restart,
-    expand_groups,
-)
+from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.faults.peers import PeerResurrect, Restart
+from simharness.simulator.scenario.mutations import Mutation, PeerMutation
+from simharness.simulator.scenario.triggers import expand_groups
 from simharness.support.errors import ArgumentError
 
 
@@ -46,10 +43,12 @@ def refuse(fault: Mutation, field: str, rule: str) -> NoReturn:
 
 def _with_checked_types(argument: Any) -> Mutation:
     """Return a fault with tuples in place of lists. The constructors of faults check no types."""
-    if argument in FAULT_TYPES.values():
-        rule = f"takes one fault, not its class; write `sim.fault.{argument.__name__}(...)`"
+    if isinstance(argument, type) and issubclass(argument, Mutation):
+        prefix = "" if issubclass(argument, ServiceFault) else "sim.fault."
+        rule = f"takes one fault, not its class; write `{prefix}{argument.__name__}(...)`"
         raise ArgumentError("world.inject", rule)
-    if type(argument) not in FAULT_TYPES.values():
+    is_ours = isinstance(argument, Mutation) and type(argument).__module__.startswith("simharness.")
+    if not (is_ours or isinstance(argument, ServiceFault)) or isinstance(argument, GiveCommand):
         rule = f'takes a fault such as `sim.fault.ProcessExit(peer="db")`, not a {type(argument).__name__}'
         raise ArgumentError("world.inject", rule)
     try:

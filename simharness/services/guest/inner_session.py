@@ -29,6 +29,7 @@ import hypothesis
 import pytest
 from hypothesis.configuration import set_hypothesis_home_dir
 
+from simharness.processes.faults.delays import Stall
 from simharness.processes.guest import stall_points
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.stall_gate import STALL_GATE
@@ -41,7 +42,6 @@ from simharness.services.pytest_plugin.inner_options import reset_outer_options,
 from simharness.services.pytest_plugin.local_servers import system_of_config
 from simharness.services.shared.service_table import TEST_ARGUMENT, PytestDecl
 from simharness.services.shared.world_requests import BeginExample
-from simharness.simulator.scenario.mutations import Stall
 from simharness.support import own_package
 from simharness.support.units import NS_PER_S
 

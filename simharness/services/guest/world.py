@@ -20,6 +20,7 @@ from subprocess import CalledProcessError, CompletedProcess
 from types import AsyncGeneratorType, GeneratorType, TracebackType
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar, Unpack
 
+from simharness.processes.faults.delays import Stall
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.outage_errors import (
     asks_for_retry,
@@ -30,6 +31,7 @@ from simharness.processes.guest.outage_errors import (
 )
 from simharness.processes.guest.stall_gate import STALL_GATE
 from simharness.processes.guest.unmocked import sleep
+from simharness.processes.outages import MAX_SHORT_NS
 from simharness.processes.shared.program_events import Excuse, untagged
 from simharness.processes.shared.service_events import (
     EVENTS_READ,
@@ -37,11 +39,11 @@ from simharness.processes.shared.service_events import (
     MISTAKES,
     TEST_PEER,
 )
-from simharness.services.faults.long_faults import MAX_SHORT_NS
 from simharness.services.guest.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
 from simharness.services.guest.fault_block import BlockState, FaultBlock
 from simharness.services.guest.injected_faults import faults_on_replicas, refuse
 from simharness.services.guest.leader_watch import LeaderWatch
+from simharness.services.guest.own_faults import OwnFaults
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.guest.readiness import OUTPUT_LINES_IN_ERROR, Readiness, ServiceNotReadyError, extra_seconds
 from simharness.services.guest.rejections import raise_first, refusing_mistakes
@@ -49,9 +51,10 @@ from simharness.services.guest.workloads.client_class import WHERE
 from simharness.services.guest.workloads.run import WorkloadRun
 from simharness.services.guest.workloads.settings import checked_settings
 from simharness.services.guest.workloads.workload import Workload
+from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import (
+    BLOCK_FAULTS,
     DEFAULT_FAULTS,
-    FAULTS,
     GetEvents,
     GetFaultTimeLeft,
     GetOutput,
@@ -63,23 +66,19 @@ from simharness.services.shared.world_requests import (
 )
 from simharness.services.system.definitions import ServiceSystem, as_tuple
 from simharness.simulator.disk.corruption import FILE_CORRUPTED
-from simharness.simulator.scenario.fault_arguments import checked_kinds, checked_outage_ms
-from simharness.simulator.scenario.mutations import (
-    FAULT_TYPES,
-    Cut,
-    DiskCorruption,
-    Heal,
-    Mutation,
-    Partition,
+from simharness.simulator.scenario.fault_arguments import checked_classes, checked_outage_ms
+from simharness.simulator.scenario.faults.disks import DiskCorruption
+from simharness.simulator.scenario.faults.network import Cut, Heal, Partition
+from simharness.simulator.scenario.faults.peers import (
     PeerKill,
     PeerPause,
     PeerResurrect,
     ProcessExit,
     ProcessSignal,
     Restart,
-    Stall,
     kills_child,
 )
+from simharness.simulator.scenario.mutations import Mutation, as_table
 from simharness.support.errors import ArgumentError
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
@@ -162,8 +161,8 @@ def _refuse_generator(function: Callable[..., Any]) -> None:
 
 def _read_fault_options(
     arguments: Sequence[object], outage_seconds: object, numbers: Mapping[str, Any]
-) -> tuple[tuple[str, ...], dict[str, Any]]:
-    """Return the fault kinds that `world.faults` was given, and its options as fields of `FaultsBegan`."""
+) -> tuple[list[type[Mutation]], dict[str, Any]]:
+    """Return the fault classes that `world.faults` was given, and its options as fields of `FaultsBegan`."""
     fields: dict[str, Any] = {}
     if numbers or not all(isinstance(argument, type) for argument in arguments):
         from simharness.services.guest.fault_options import block_fields  # noqa: PLC0415  # it is slow to import
@@ -176,7 +175,7 @@ def _read_fault_options(
     else:
         outage_ms = checked_outage_ms(outage_seconds, where="world.faults(outage_seconds)")
     fields["outage_ns"] = outage_ms * NS_PER_MS
-    return checked_kinds(arguments, offered=FAULTS, where="world.faults(kinds)"), fields
+    return checked_classes(arguments, offered=BLOCK_FAULTS, own_base=ServiceFault, where="world.faults(kinds)"), fields
 
 
 class World:
@@ -214,6 +213,7 @@ class World:
         """At most one block is open, and never during a manual partition. A test has either these
         blocks or a consistency block."""
         self._consistency_block: ConsistencyBlock | None = None
+        self._own_faults = OwnFaults(self)
         self._has_workload = False
         self._read_kinds: list[str] = []
         self._forbidden_kinds: dict[str, TracebackType] = {}
@@ -320,14 +320,17 @@ class World:
             return gather_all(results)  # for example, from a lambda that calls an async function
         return results
 
-    def run(self, name: str, *extra_words: str, check: bool = True) -> CompletedProcess[str]:
+    def run(
+        self, name: str, *extra_words: str, replica: str | None = None, check: bool = True
+    ) -> CompletedProcess[str]:
         """Run one of a service's `commands` on its machine, wait for its end, and return its status and output.
 
         In a `check_consistency` block, a command is raced and crashed like a request.
 
         Args:
-            name: A key of `sim.service(commands=...)`. With replicas, the command runs on one of them.
+            name: A key of `sim.service(commands=...)`.
             extra_words: Arguments to append to the command.
+            replica: Where to run it, such as `db-2`. By default, on any replica of the service.
             check: Whether a nonzero exit status raises an error. An unhandled Python exception fails the test in any case.
 
         Raises:
@@ -347,7 +350,10 @@ class World:
         for word in extra_words:
             if not _is_valid_argument(word):
                 raise ArgumentError(f"world.run({name!r})", f"each argument must be a string without NUL, not {word!r}")
-        result = run_command(service, name, extra_words)
+        if replica is not None and replica not in self._system.peers(service):
+            rule = f"{service} has no replica {replica!r}; choose from {', '.join(self._system.peers(service))}"
+            raise ArgumentError(f"world.run({name!r})", rule)
+        result = run_command(replica or service, name, extra_words)
         if check and result.returncode != 0:
             error = CalledProcessError(result.returncode, result.args, result.stdout, result.stderr)
             if last_lines := (result.stdout + result.stderr).splitlines()[-OUTPUT_LINES_IN_ERROR:]:
@@ -372,8 +378,8 @@ class World:
         Only an `AssertionError` propagates immediately, so do not catch one outside the block.
 
         Args:
-            kinds: Fault classes, such as `sim.fault.Restart`. Defaults to restarts, crashes, pauses, partitions, delays,
-                connection resets and drops, stalls, and SIGTERM.
+            kinds: Fault classes, such as `sim.fault.Restart` or your own `sim.fault.ServiceFault`. Defaults to restarts,
+                crashes, pauses, partitions, delays, connection resets and drops, stalls, and SIGTERM.
             services: The services that faults may hit. Defaults to all except those with `faults=False`. `test` names the
                 test peer. Listed with services, it only stalls, for half a second in total. Listed alone, it stalls and pauses
                 for up to four seconds.
@@ -399,7 +405,8 @@ class World:
             raise ArgumentError("world.faults", "all examples share `prepare`; move the block to the test function")
         if self._consistency_block:
             raise ArgumentError("world.faults", _ONE_CHECK_ERROR)
-        kind_names, fields = _read_fault_options(kinds, outage_seconds, numbers)
+        classes, fields = _read_fault_options(kinds, outage_seconds, numbers)
+        kind_names = tuple(map(self._kind_of, classes))
         if type(linger_seconds) not in (int, float) or not linger_seconds >= 0:
             raise ArgumentError("world.faults(linger_seconds)", f"must be a number from 0 on, not {linger_seconds!r}")
         if not self._system.services:
@@ -412,8 +419,7 @@ class World:
         else:
             peers = [peer for peer, service in all_peers.items() if service.faults]
         if peers == [TEST_PEER] and not (services and set(kind_names).issubset(_TEST_PEER_FAULTS)):
-            class_names = " and ".join(FAULT_TYPES[kind].__name__ for kind in _TEST_PEER_FAULTS)
-            rule = f"name a service that faults may hit. `{TEST_PEER}` alone takes only {class_names}"
+            rule = f"name a service that faults may hit. `{TEST_PEER}` alone takes only Stall and PeerPause"
             raise ArgumentError("world.faults(services)", rule)
         watch = None if leader is None else LeaderWatch(leader, self._system.by_peer)
         if not peers:
@@ -537,6 +543,7 @@ class World:
 
         After `PeerKill` or `ProcessSignal`, a service stays off until `start`, `PeerResurrect` or `Restart`.
         After `ProcessExit`, its restart policy decides. A cut or a link may have `test`, the test peer, at one end.
+        Your own `sim.fault.ServiceFault` runs in the calling thread.
 
         Raises:
             InputError: If the fault cannot apply, or if it is a cut inside a `faults` block.
@@ -547,13 +554,19 @@ class World:
             >>> assert urlopen("http://api:8000").status == 200  # slowly
         """
         for mutation in faults_on_replicas(fault, self._system):
+            kind = self._kind_of(type(mutation))
             if isinstance(mutation, Cut) and self._has_open_block:
                 refuse(mutation, "", _OVERLAP_ERROR)
             if isinstance(mutation, PeerKill | ProcessExit | Restart | DiskCorruption) and not kills_child(mutation):
                 self._protect_shutdowns(mutation)
-            for field, rule in call(Inject(mutation), list[tuple[str, str]]):
+            for field, rule in call(Inject(as_table(mutation) | {"kind": kind}), list[tuple[str, str]]):
                 refuse(mutation, field, rule)
             self._follow(mutation)
+            if isinstance(mutation, ServiceFault):
+                self._own_faults.apply(mutation, kind)
+
+    def _kind_of(self, cls: type[Mutation]) -> str:
+        return self._own_faults.kind_of(cls) if issubclass(cls, ServiceFault) else cls.kind
 
     def _protect_shutdowns(self, kill: Mutation) -> None:
         """Keep a fault from killing a process that must exit by itself, since that would hide a hung shutdown."""
@@ -749,6 +762,7 @@ class World:
 
     def _wait_for_end_of_faults(self) -> None:
         sleep(call(GetFaultTimeLeft(), int) / NS_PER_S + 0.001)
+        self._own_faults.wait()
 
     def _wait_for_recovery(self) -> dict[str, Exception]:
         """Wait for every service, even after one has failed. Return the errors of those that are not ready, by name."""

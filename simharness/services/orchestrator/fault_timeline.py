@@ -14,36 +14,30 @@ waiting to retry. `with_backoff_ns` extends a fault's length to cover that wait.
 from collections.abc import Mapping
 from typing import Protocol
 
+from simharness.processes.outages import MAX_SHORT_NS, short_shutdown_end_ns
 from simharness.processes.shared.interactions import Site
-from simharness.services.faults.long_faults import (
-    MAX_SHORT_NS,
-    MAX_SHUTDOWN_NS,
-    fault_lengths_ns,
-    short_shutdown_end_ns,
-    with_backoff_ns,
-)
+from simharness.services.faults.long_faults import MAX_SHUTDOWN_NS, fault_lengths_ns, with_backoff_ns
 from simharness.services.orchestrator.replica import Replica
 from simharness.services.shared.world_requests import (
     ReplicaState,
     StartsPeer,
     StopsPeer,
 )
-from simharness.simulator.scenario.mutations import (
-    Mutation,
-    PeerResurrect,
-    ProcessSignal,
-    Restart,
-    Triggered,
-)
+from simharness.simulator.scenario.faults.peers import PeerResurrect, ProcessSignal, Restart
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.triggers import Triggered
 from simharness.support.units import U63_MAX
 
 
 class Control(Protocol):
     """The part of the engine that the orchestrator uses."""
 
-    def inject_now(self, mutation: Mutation) -> None:
+    def apply_later(self, mutation: Mutation) -> None:
         """Add a mutation during the call of a host."""
+
+    def count_visits(self, site_class: type[Site]) -> None:
+        """Count the visits to sites, so that faults can follow them."""
 
     def keep_off(self, peer_id: str, *, is_off: bool) -> None:
         """Drop every resurrect of a peer from now on, or stop doing so."""
@@ -138,13 +132,13 @@ class FaultTimeline:
                     periods.append(range(fault.at_ns, U63_MAX))
                 self._engine.keep_off(peer, is_off=isinstance(fault, StopsPeer))
         self._injected_mutations.append(fault)
-        self._engine.inject_now(fault)
+        self._engine.apply_later(fault)
 
     def schedule_restart(self, peer: str, at_ns: int) -> None:
         """Restart a peer for its restart policy. Unlike `inject`, this does not undo a `world.kill`."""
         restart = PeerResurrect(at_ns=at_ns, peer=peer)
         self._injected_mutations.append(restart)
-        self._engine.inject_now(restart)
+        self._engine.apply_later(restart)
 
     def time_left_ns(self, now_ns: int, *, after_ns: int) -> int:
         """Return the time until every triggered fault so far has been over for `after_ns`, and the test's restarts are done."""

@@ -17,14 +17,11 @@ database is down. An error's *signature* identifies it across events.
 from collections.abc import Mapping
 from typing import Any
 
-from simharness.processes.faults.outages import as_lost_worker
+from simharness.processes.outages import MAX_SHORT_NS, as_lost_worker
 from simharness.processes.shared.program_events import (
     PROGRAM_WAITING,
     PROGRAM_WORKER,
     WorkerState,
-)
-from simharness.services.faults.long_faults import (
-    MAX_SHORT_NS,
 )
 from simharness.services.shared.service_table import RestartPolicy
 from simharness.services.shared.world_requests import (

@@ -5,10 +5,10 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
+from simharness.processes.faults.delays import Stall
 from simharness.search.coverage.counters import ignored_lines
 from simharness.search.result_record import ResultRecord, SearchVerdict
 from simharness.services.fault_coverage import FaultCoverage
-from simharness.simulator.scenario.mutations import Stall
 from simharness.support.safe_repr import counted
 
 

@@ -8,35 +8,36 @@ To add a request, define its class, add it to `WorldRequest`, and handle it in `
 """
 
 from enum import StrEnum
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
+from simharness.processes.faults.delays import SlowDisk, Stall
+from simharness.processes.faults.sockets import ConnectionDrop, ConnectionReset, DnsDelay, DnsFailure
 from simharness.services.consistency.formats import Inconsistency
 from simharness.services.consistency.script import CheckOptions, HttpAnswer
-from simharness.simulator.scenario.mutations import (
-    ClockFault,
-    ConnectionDrop,
-    ConnectionReset,
-    DiskFault,
-    HostFault,
+from simharness.simulator.scenario.faults.disks import DiskCorruption, DiskCrash, DiskFull, DiskSyncFailure
+from simharness.simulator.scenario.faults.network import (
+    BandwidthDrop,
+    DuplicateBurst,
     LatencySpike,
-    LinkMutation,
-    Mutation,
+    LossBurst,
     OneWayCut,
     Partition,
+    RelayBuffer,
+)
+from simharness.simulator.scenario.faults.peers import (
+    ClockDrift,
+    ClockOffset,
     PeerKill,
     PeerPause,
     PeerResurrect,
     PeerSlow,
     ProcessExit,
     ProcessSignal,
-    RelayBuffer,
     Restart,
-    SlowDisk,
-    Stall,
-    kinds_in,
 )
+from simharness.simulator.scenario.mutations import Mutation
 
 REQUEST: Final = "WorldRequest"
 """The event kind of a log record that carries a request. Such events do not appear in the run's trace."""
@@ -83,7 +84,28 @@ class GetEvents(_Request, frozen=True):
 class Inject(_Request, frozen=True):
     """Applies a fault now, unless it has mistakes. The reply lists them, each as a field and the rule that it breaks."""
 
-    fault: Mutation
+    fault: dict[str, Any]
+    """As `as_table` gives it."""
+
+
+class NameFault(_Request, frozen=True):
+    """Asks for the `FaultName` of a user's class. From then on, its faults are sent to the UDP port `port`."""
+
+    module: str
+    name: str
+    file: str | None
+    port: int
+
+
+class FaultName(msgspec.Struct, frozen=True):
+    """The reply to `NameFault`: the kind of the class, or why it is not a valid fault."""
+
+    kind: str = ""
+    mistake: str = ""
+
+
+class CountSentFaults(_Request, frozen=True):
+    """Asks how many of the user's faults have been sent to the test peer."""
 
 
 StopsPeer = PeerKill | ProcessSignal
@@ -173,6 +195,8 @@ WorldRequest = (
     | GetOutput
     | GetEvents
     | Inject
+    | NameFault
+    | CountSentFaults
     | GetFaultTimeLeft
     | GetExtraTime
     | HasDeadWorkers
@@ -218,20 +242,14 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
 
 
 _DEFAULT_CLASSES: Final = (
-    Restart,
-    ProcessExit,
-    PeerPause,
-    Partition,
-    LatencySpike,
-    ConnectionReset,
-    ConnectionDrop,
-    Stall,
-    ProcessSignal,
-    OneWayCut,
-    RelayBuffer,
-    SlowDisk,
+    *(Restart, ProcessExit, PeerPause, Partition, LatencySpike, ConnectionReset, ConnectionDrop),
+    *(Stall, ProcessSignal, OneWayCut, RelayBuffer, SlowDisk),
 )
-DEFAULT_FAULTS: Final = kinds_in(*_DEFAULT_CLASSES)
+DEFAULT_FAULTS: Final = tuple([cls.kind for cls in _DEFAULT_CLASSES])
 """The kinds that every correct system must survive, in the order in which a search draws them."""
-FAULTS: Final = kinds_in(*_DEFAULT_CLASSES, PeerSlow, LinkMutation, HostFault, ClockFault, DiskFault)
-"""The kinds that `World.faults` can inject."""
+BLOCK_FAULTS: Final[tuple[type[Mutation], ...]] = (
+    *_DEFAULT_CLASSES,
+    *(PeerSlow, LossBurst, DuplicateBurst, BandwidthDrop, DnsFailure, DnsDelay, ClockOffset, ClockDrift),
+    *(DiskCrash, DiskFull, DiskSyncFailure, DiskCorruption),
+)
+"""Our faults that `World.faults` can inject."""

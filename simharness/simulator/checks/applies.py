@@ -7,12 +7,11 @@ the example, for instance by skipping. In both cases this assertion makes the ru
 
 from functools import partial
 
-from simharness.processes.shared.interactions import interaction_of
 from simharness.simulator.checks.checker import Checker, Payload, Subscription
 from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.scenario.assertions import SafetyAssertion
-from simharness.simulator.scenario.mutations import After, Triggered
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.triggers import After, Triggered
 
 
 class Applies(SafetyAssertion, frozen=True, kw_only=True, tag="test_applies"):
@@ -55,10 +54,8 @@ class _AppliesChecker(Checker):
 
     def on_trigger(self, after: After, at_ns: int, host: str | None, event: Payload, _key: int) -> None:
         """Count an event if it matches the trigger's site, peers and deadline."""
-        if after.site is not None:
-            interaction = interaction_of(event)
-            if interaction is None or interaction.site != after.site:
-                return
+        if after.site is not None and after.site.of_event(event) != after.site:
+            return
         matches_peer = after.peers is None or host in after.peers
         is_in_time = after.until_ns is None or at_ns <= after.until_ns
         if matches_peer and is_in_time:

@@ -12,7 +12,8 @@ from simharness.simulator.checks.checker import CheckerError
 from simharness.simulator.checks.evaluation import Evaluation
 from simharness.simulator.plugins.external_peers import external_peers
 from simharness.simulator.scenario.assertions import ReplayingAssertion, Verdict
-from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.scenario import Scenario, faults_of
+from simharness.simulator.scenario.triggers import mutation_of
 from simharness.simulator.scenario_files.resolved import read_resolved
 from simharness.support.canonical_json import pretty
 from simharness.support.code_reference import may_run_code_in
@@ -74,7 +75,8 @@ def _read_scenario(bundle: Bundle, *, is_own: bool) -> Scenario:
                 if external_peers(scenario):
                     rule = "would run the programs of this bundle; read its scenario, then use `simharness replay`"
                     raise bundle.malformed(SCENARIO, field, rule)
-                references += [kind for kind in kinds if ":" in kind]  # kinds named as `module:name`
+                fault_kinds = [mutation_of(fault).kind for fault in faults_of(scenario)]
+                references += [kind for kind in (*kinds, *fault_kinds) if ":" in kind]  # those named as `module:name`
             if any(may_run_code_in(str(bundle.root), reference) for reference in references):
                 rule = "names code in this bundle, or the working directory lies in it; a bundle brings no code"
                 raise bundle.malformed(SCENARIO, field, rule)

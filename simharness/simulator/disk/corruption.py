@@ -1,10 +1,6 @@
-"""Decide which byte of which file a `DiskCorruption` hits. Disks in memory and real directories share this rule."""
+"""The damage that a `DiskCorruption` does to a file, on a disk in memory or in a real directory."""
 
-from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
-
-from simharness.simulator.scenario.mutations import DiskCorruption
-from simharness.support.units import PPM
 
 FILE_CORRUPTED: Final = "FileCorrupted"
 """The event kind for a file that a fault has damaged."""
@@ -31,13 +27,3 @@ class Damage(NamedTuple):
 def used_size(content: bytes) -> int:
     """Return the size of a file without its trailing zeros. A preallocated log is mostly zeros that nothing reads."""
     return len(content.rstrip(b"\0"))
-
-
-def choose_damage(fault: DiskCorruption, used_sizes: Mapping[str, int]) -> Damage | None:
-    """Return what a fault does, given the `used_size` of each file. Return None if no file holds data."""
-    files = sorted(name for name, size in used_sizes.items() if size)
-    if not files:
-        return None
-    file = files[fault.file % len(files)]
-    size = used_sizes[file]
-    return Damage(file, min(size * fault.position_ppm // PPM, size - 1), fault.truncates)

@@ -7,8 +7,8 @@ host runs. `queue.py` describes the entries and their order.
 A *peer* is a simulated machine, and its *host* is the code that runs there. A *mutation* is a
 fault, a repair or a command. It either has a fixed time or is *triggered* by an event.
 
-This module holds the loop and applies mutations. Calling hosts and carrying out their actions is
-the job of the base class, `HostRuntime`.
+This module holds the loop. Its base classes do the rest: `FaultRuntime` applies mutations, and
+`HostRuntime` calls hosts and carries out their actions.
 """
 
 from collections import Counter, deque
@@ -16,14 +16,13 @@ from collections.abc import Mapping
 from contextlib import suppress
 from heapq import heappop, heappush
 from itertools import count
-from typing import Any, Final, Literal, assert_never, cast
+from typing import Final, Literal, cast
 
-from simharness.processes.shared.program_events import PROCESS_KINDS
-from simharness.simulator.disk.corruption import choose_damage, used_size
 from simharness.simulator.disk.interface import DISK_FAULT_ERRORS, CrashableDisk
 from simharness.simulator.engine.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink, Termination
-from simharness.simulator.engine.host_runtime import HostRuntime, host_raised
-from simharness.simulator.engine.peer_state import NEVER, DiskFaults, PeerState
+from simharness.simulator.engine.fault_runtime import FaultRuntime
+from simharness.simulator.engine.host_runtime import host_raised
+from simharness.simulator.engine.peer_state import NEVER, PeerState
 from simharness.simulator.engine.queue import (
     DELIVER,
     END,
@@ -38,58 +37,25 @@ from simharness.simulator.engine.queue import (
     TERMINATE,
     TICK,
     TIMER,
-    UNDECLARED,
     WAKE,
     QueueEntry,
     Tick,
     band,
     deliveries,
-    envelope_entry,
     mutations_in,
     start_entry,
 )
-from simharness.simulator.engine.records import CALL_INTERRUPTED, MutationRecord, SnapshotRecord
-from simharness.simulator.hosts.host import (
-    ChildKilled,
-    GraceExpired,
-    Host,
-    HostMessage,
-    ProcessExited,
-    RequestLoss,
-    TerminationRequested,
-    TimerFired,
-    WorkerExited,
-)
+from simharness.simulator.engine.records import CALL_INTERRUPTED, SnapshotRecord
+from simharness.simulator.hosts.host import Host, TimerFired
 from simharness.simulator.hosts.kind import Kind
-from simharness.simulator.network.results import NO_MESSAGE_ID
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.mutations import (
-    ClockDrift,
-    ClockOffset,
-    ConnectionDrop,
-    ConnectionReset,
-    DiskCorruption,
-    DiskCrash,
-    DiskFull,
-    DiskSyncFailure,
-    GiveCommand,
-    HostFault,
-    MachineFault,
-    Mutation,
+from simharness.simulator.scenario.faults.peers import (
     PeerKill,
-    PeerMutation,
-    PeerPause,
     PeerResurrect,
-    PeerSlow,
-    ProcessExit,
-    ProcessSignal,
-    Restart,
-    SlowDisk,
-    Triggered,
-    WorkerExit,
-    kind_of,
 )
+from simharness.simulator.scenario.mutations import Mutation, PeerMutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
+from simharness.simulator.scenario.triggers import Triggered
 from simharness.support.errors import EngineAbort, SimharnessError
 from simharness.support.interrupts import is_interrupt
 from simharness.support.process_state import rare_collections, side_effects_limited
@@ -103,18 +69,7 @@ _QUEUE_CHECK_INTERVAL: Final = 4096
 """The number of dispatches between two checks of the queue's length."""
 
 
-def _envelope_of(mutation: WorkerExit | ProcessExit | ProcessSignal) -> HostMessage:
-    """Return the message that tells a host about a mutation of its process."""
-    match mutation:
-        case WorkerExit(reason=reason, status_code=status_code, signal=signal):
-            return WorkerExited(reason, status_code, signal)
-        case ProcessExit(only_child=only_child):
-            return ChildKilled() if only_child else ProcessExited()
-        case ProcessSignal():
-            return TerminationRequested()
-
-
-class Engine(HostRuntime):
+class Engine(FaultRuntime):
     """One run of one scenario.
 
     Call `run()`, or drive the run step by step. Both ways produce the same records.
@@ -257,8 +212,8 @@ class Engine(HostRuntime):
             return
         if isinstance(item, PeerMutation) and item.peer not in self._peers:
             raise EngineAbort(rule="unknown-peer", detail=f"mutation names {item.peer!r}", at_ns=self._now_ns)
-        if isinstance(item, MachineFault) and self._peers[item.peer].tag in PROCESS_KINDS:
-            # This band sorts before starts, so a fault at time 0 also affects a program's start-up.
+        if item.precedes_start and isinstance(item, PeerMutation) and self._peers[item.peer].kind.is_external:
+            # This band sorts before starts, so a fault at time 0 also affects the host's start-up.
             sequence = next(self._machine_fault_seq)
         else:
             sequence = next(self._mutation_seq)
@@ -268,10 +223,6 @@ class Engine(HostRuntime):
     def declared_mutations(self) -> tuple[Mutation, ...]:
         """Return the timed mutations of the scenario, and those that `inject` has added since."""
         return tuple(self._declared)
-
-    def inject_now(self, mutation: Mutation) -> None:
-        """Enqueue an undeclared mutation from within a host call. Its time must not be in the past."""
-        self._mutate_later(mutation)
 
     def keep_off(self, peer_id: str, *, is_off: bool) -> None:
         """Set whether `PeerResurrect` mutations for this peer are ignored."""
@@ -397,10 +348,10 @@ class Engine(HostRuntime):
             assert peer is not None, "only hosts change disks"
             assert peer.disk_faults is not None, "without a fault no change is refused"
             self._record_engine_event(peer.id, {"kind": CALL_INTERRUPTED})
-            if peer.tag not in PROCESS_KINDS:  # a program loses none of its earlier events
+            if not peer.kind.is_external:  # an external host loses none of its earlier events
                 self.interrupted_calls.append((peer.id, self._now_ns))
-            self._mutate(PeerKill(at_ns=self._now_ns, peer=peer.id), UNDECLARED)
-            self._mutate_later(PeerResurrect(at_ns=peer.disk_faults.restart_ns, peer=peer.id))
+            self.apply_now(PeerKill(at_ns=self._now_ns, peer=peer.id))
+            self.apply_later(PeerResurrect(at_ns=peer.disk_faults.restart_ns, peer=peer.id))
             return False
         return True
 
@@ -511,13 +462,6 @@ class Engine(HostRuntime):
             self._record_last_events(peer, is_killed=False)
         self._termination = Termination(reason=reason, at_ns=self._now_ns)
 
-    def _record_last_events(self, peer: PeerState, *, is_killed: bool) -> None:
-        """Let a host record its final events before it is killed or the run ends."""
-        if not peer.dead and hasattr(peer.bare_host, "last_events"):
-            self._current_peer = peer
-            host: Any = peer.host
-            self._perform(peer, host.last_events(self._now_ns, is_killed=is_killed))
-
     def _next_limit_check(self) -> int:
         """Return the dispatch count at which to check the limits next.
 
@@ -556,140 +500,7 @@ class Engine(HostRuntime):
         (tag, host_id), count = max(waiting.items(), key=lambda item: (item[1], item[0]))
         return f", {count} {tag} messages to {host_id} are on their way. {_FLOOD_ADVICE}{hint}"
 
-    # --- mutations and snapshots (§4.5) ----------------------------------------------------------------------------
-
-    def _mutate(self, mutation: Mutation, index: int) -> None:  # noqa: C901  # the order of its steps is the point
-        """Record a mutation and apply it.
-
-        Its effects are recorded in a fixed order: dropped messages, network notices, and then
-        whatever the host does. `index` is the position in `declared_mutations`, or `UNDECLARED`.
-        """
-        if isinstance(mutation, RequestLoss | GraceExpired):  # steps of a fault that is already recorded
-            self._apply_to_peer(self._peers[mutation.peer], mutation, index)
-            return
-        peer = self._peers[mutation.peer] if isinstance(mutation, PeerMutation) else None
-        if peer is not None:
-            self._validate_mutation(mutation, index, peer)
-            if peer.is_kept_off and isinstance(mutation, PeerResurrect):
-                return  # write no record, because reports would show it as a restart
-        self._write(MutationRecord(self._now_ns, self._record_count, index, mutation))
-        if isinstance(mutation, PeerKill) and peer is not None:
-            if peer.dead:
-                return  # a second kill of a dead peer changes nothing
-            for delivery in deliveries(peer.held):
-                self._drop_on_delivery(delivery.source, peer.id, "host_killed", delivery.sent_at_ns)
-        if isinstance(mutation, Restart):
-            for step in mutation.steps():
-                self._mutate_later(step)
-        effect = self._network.apply_mutation(mutation, self._now_ns)
-        for lost in effect.invalidated:
-            self._lost_messages.add(lost.message_id)
-            self._drop_on_delivery(lost.source, lost.target, lost.reason, lost.sent_at_ns)
-        self._lost_at_relay.update(effect.killed_messages)
-        if effect.relay_emptied is not None:
-            self._relay_bytes[effect.relay_emptied] = 0
-        self._schedule_notices(effect.notices, NO_MESSAGE_ID)
-        if isinstance(mutation, PeerMutation):
-            self._apply_to_peer(self._peers[mutation.peer], mutation, index)
-
-    def _validate_mutation(self, mutation: Mutation, index: int, peer: PeerState) -> None:
-        """Abort if the peer does not accept the mutation, or if a clock would show a time before 0.
-
-        The scenario loader checks both, but not all mutations pass through it.
-        """
-        if kind_of(mutation) not in peer.accepts:
-            detail = f"mutation {index} aims a {kind_of(mutation)} at a peer of kind {peer.tag!r}"
-            self._abort(f"{type(mutation).__name__}OnWrongKind", detail, peer)
-        if isinstance(mutation, ClockOffset) and self._now_ns + mutation.offset_ns < 0:
-            self._abort("clock-before-zero", f"mutation {index} sets a clock to before 0", peer)
-
-    def _apply_to_peer(self, peer: PeerState, mutation: Mutation, index: int) -> None:  # noqa: C901, PLR0912  # one case for each kind
-        """Apply a mutation to a peer."""
-        assert isinstance(mutation, PeerMutation), "this lets the type checker find a missing case"
-        now_ns = self._now_ns
-        match mutation:
-            case PeerKill():
-                self._record_last_events(peer, is_killed=True)
-                self._current_peer = peer
-                peer.kill(mutation)
-            case PeerResurrect(preserve_state=preserve_state):
-                self._resurrect(peer, preserve_state=preserve_state)
-            case GraceExpired(instance=instance) if peer.halted or peer.instance != instance:
-                pass  # the process has stopped in time
-            case WorkerExit() | ProcessExit() | ProcessSignal():
-                self._stop_process(peer, mutation)
-            case PeerPause():
-                until_ns = now_ns + mutation.duration_ns
-                is_running = not (peer.dead or peer.recv_halted)
-                if is_running and until_ns > max(now_ns, peer.paused_until_ns):  # never shorten a pause
-                    self._pause(peer, until_ns, last_sender_first=bool(mutation.last_sender_first))
-            case PeerSlow(factor_x100=factor_x100, duration_ns=duration_ns):
-                peer.slow(now_ns + duration_ns, factor_x100)
-                self._notify_slowdown(peer)
-                heappush(self._heap, (now_ns + duration_ns, next(self._wake_seq), WAKE, peer))
-            case HostFault() | SlowDisk():
-                peer.host_faults.append(mutation)
-            case ClockOffset(offset_ns=offset_ns):
-                peer.set_clock(peer.clock.with_offset(now_ns, offset_ns))
-            case ClockDrift(drift_ppm=drift_ppm):
-                peer.set_clock(peer.clock.with_drift(now_ns, drift_ppm))
-            case DiskCrash() | DiskFull() | DiskSyncFailure():
-                self._disk_faults(peer).add(mutation)
-            case DiskCorruption():
-                self._corrupt_disk(peer, mutation)
-            case ConnectionReset() | ConnectionDrop():
-                self._deliver_envelope(peer, mutation, envelope_entry(peer, mutation, now_ns))
-            case GiveCommand():
-                self._give_command(peer, mutation, index)
-            case _:
-                assert_never(mutation)
-
-    def _stop_process(self, peer: PeerState, mutation: WorkerExit | ProcessExit | ProcessSignal) -> None:
-        """Tell a host that one of its processes has died or received SIGTERM."""
-        envelope = _envelope_of(mutation)
-        if not peer.dead and not isinstance(envelope, ChildKilled):
-            peer.ended = True
-        if isinstance(mutation, ProcessSignal) and mutation.grace_ns is not None:
-            kill_ns = self._now_ns + mutation.grace_ns
-            self._mutate_later(GraceExpired(at_ns=kill_ns, peer=peer.id, instance=peer.instance))
-        self._deliver_envelope(peer, envelope, envelope_entry(peer, envelope, self._now_ns))
-
-    def _disk_faults(self, peer: PeerState) -> DiskFaults:
-        """Return a peer's `DiskFaults`, hooking them into its disk on first use."""
-        if peer.disk_faults is None:
-
-            def report(change: str, reason: str) -> None:
-                self._record_engine_event(peer.id, {"kind": "DiskFault", "change": change, "reason": reason})
-
-            peer.disk_faults = DiskFaults(lambda: self._now_ns, report)
-            peer.disk.before_change = peer.disk_faults.before_change
-        return peer.disk_faults
-
-    def _corrupt_disk(self, peer: PeerState, fault: DiskCorruption) -> None:
-        """Power off a peer, damage one of its files, and schedule its restart."""
-        self._mutate(PeerKill(at_ns=self._now_ns, peer=peer.id, keep_in_flight=True), UNDECLARED)
-        self._mutate_later(PeerResurrect(at_ns=self._now_ns + fault.duration_ns, peer=peer.id))
-        if peer.tag in PROCESS_KINDS:
-            peer.host_faults.append(fault)  # the next host damages the real files, once it has undone unsynced changes
-            return
-        damage = choose_damage(fault, {name: used_size(peer.disk.read(name)) for name in peer.disk.list()})
-        if damage is not None:
-            peer.disk.damage(damage)
-            self._record_engine_event(peer.id, damage.event())
-
-    def _resurrect(self, peer: PeerState, *, preserve_state: bool) -> None:
-        """Restart a dead or halted peer, and begin a new chain of ticks."""
-        if peer.dead or peer.halted:
-            self._current_peer = peer
-            rebuilt = peer.resurrect(self._now_ns, preserve_state=preserve_state)
-            if peer.ticked:
-                heappush(self._heap, Tick(self._now_ns + peer.period_ns, self._next_sequence(), peer).entry())
-            if rebuilt and peer.starts:
-                peer.held.insert(0, start_entry(peer, self._now_ns))
-            self._wake(peer)
-        else:
-            # Like a service manager, let a graceful shutdown finish first. A healthy peer is left alone.
-            peer.restarts_at_halt = peer.ended
+    # --- snapshots (§4.5) ------------------------------------------------------------------------------------------
 
     def _take_snapshots(self) -> None:
         """Record one snapshot of every peer that is not dead, in id order."""

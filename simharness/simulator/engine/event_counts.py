@@ -1,12 +1,12 @@
 """Event counters for triggered faults, such as "crash the peer that wins the third election".
 
-The engine counts every event that a host records under the event's kind. In a service test it also
-counts each interaction under its `Site`, so that a fault can follow one particular request.
+The engine counts every event that a host records under the event's kind. In a run with a driver, it
+also counts some events under their `Site`, so that a fault can follow one particular request.
 """
 
 from collections.abc import Container
 
-from simharness.processes.shared.interactions import Site
+from simharness.simulator.scenario.triggers import Site
 
 
 class _PeerCount:

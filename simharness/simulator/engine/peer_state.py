@@ -8,83 +8,19 @@ hosts and tracks whether they may be called. Queueing and recording are left to 
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
-from simharness.simulator.disk.interface import CrashableDisk, DiskFullError, PowerLostError, SyncFailedError
+from simharness.simulator.disk.faults import DiskFaults
+from simharness.simulator.disk.interface import CrashableDisk
 from simharness.simulator.engine.clocks import ACCURATE_CLOCK, WallClock, WallClockHost
 from simharness.simulator.engine.execution import DeliveryObserver
 from simharness.simulator.engine.records import left_to_engine
 from simharness.simulator.hosts.host import Clock, Host, HostContext
 from simharness.simulator.hosts.idle_ticks import IdleTicks
-from simharness.simulator.hosts.kind import Kind, accepted_mutations, describe_invalid_host
+from simharness.simulator.hosts.kind import Kind, describe_invalid_host
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.mutations import DiskCrash, DiskFull, DiskSyncFailure, Mutation, PeerKill
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario
 from simharness.support.errors import EngineAbort
 from simharness.support.units import PPM
-
-
-class DiskFaults:
-    """The active faults of one disk. The engine installs `before_change` as the disk's hook.
-
-    Args:
-        read_now: Returns the virtual time.
-        report: Called with the name of each refused operation and the reason.
-    """
-
-    def __init__(self, read_now: Callable[[], int], report: Callable[[str, str], object]) -> None:
-        self._read_now = read_now
-        self._report = report
-        self._crash: DiskCrash | None = None
-        self._changes = 0  # disk operations since `_crash` began
-        self._full_until_ns = self._syncs_fail_until_ns = 0
-        self.restart_ns = 0
-        """When the peer should restart if it crashes on the error that was raised last."""
-        self.kept_ppm = 0
-        """The fraction of unsynced bytes that survive the next power loss."""
-
-    def add(self, fault: DiskCrash | DiskFull | DiskSyncFailure) -> None:
-        """Begin a fault."""
-        if isinstance(fault, DiskFull):
-            self._full_until_ns = max(self._full_until_ns, fault.at_ns + fault.duration_ns)
-        elif isinstance(fault, DiskSyncFailure):
-            self._syncs_fail_until_ns = max(self._syncs_fail_until_ns, fault.at_ns + fault.duration_ns)
-        else:
-            self._crash = fault
-            self._changes = 0
-
-    def end_crash(self) -> int:
-        """Clear any `DiskCrash` once the machine is off, and return the fraction of unsynced bytes to keep."""
-        kept_ppm = self.kept_ppm
-        self.kept_ppm = 0
-        self._crash = None
-        return kept_ppm
-
-    def before_change(self, change: str) -> None:
-        """Raise if a fault hits the operation `change`, which is the name of a `Disk` method.
-
-        Raises:
-            PowerLostError: If the machine loses its power now.
-            DiskFullError: If it is a write, and the disk is full.
-            SyncFailedError: If it is a sync, and syncs fail.
-        """
-        now_ns = self._read_now()
-        crash = self._crash
-        if crash is not None and now_ns < crash.at_ns + crash.duration_ns:
-            self._changes += 1
-            if self._changes >= crash.nth:  # also if the host catches the error and continues
-                self.restart_ns = crash.at_ns + crash.duration_ns
-                self.kept_ppm = crash.kept_ppm
-                if self._changes == crash.nth:
-                    self._report(change, "power_lost")
-                raise PowerLostError(crash.kept_ppm)
-        if change == "write" and now_ns < self._full_until_ns:
-            self.restart_ns = self._full_until_ns
-            self._report(change, "full")
-            raise DiskFullError
-        if change in {"sync", "sync_dir"} and now_ns < self._syncs_fail_until_ns:
-            self.restart_ns = self._syncs_fail_until_ns
-            self._report(change, "sync_failed")
-            raise SyncFailedError
-
 
 NEVER: Final = 1 << 80
 """Later than every virtual time."""
@@ -117,6 +53,10 @@ class PeerState:
     Two counters invalidate stale queue entries. Ticks carry `life`, which every kill and restart
     increments. Timers and failed sends carry `instance`, which changes only when the host is rebuilt.
     """
+
+    disk_faults: DiskFaults | None = None
+    host_faults: list[Mutation]
+    """The engine appends, and hosts read them as `context.faults`."""
 
     def __init__(
         self,
@@ -159,7 +99,6 @@ class PeerState:
         self._slowdowns: list[_Slowdown] = []  # oldest first
 
         self.clock = ACCURATE_CLOCK
-        self.accepts = accepted_mutations(kind)  # the kinds of mutations that may be aimed at this peer
         self.evidence = kind.evidence_tags  # the message types whose deliveries are recorded
         self.message_events = left_to_engine(requested_events, kind)  # the engine records these for each message
         self._observer = observer
@@ -168,8 +107,7 @@ class PeerState:
         self._peers = scenario.peers
         self._root = root
         self.disk = disk
-        self.disk_faults: DiskFaults | None = None
-        self.host_faults: list[Mutation] = []  # the engine appends, and hosts read them as `context.faults`
+        self.host_faults = []
 
         self.closed = False  # whether `close` was called on the current instance
         self.bare_host = self._build_host(0)
@@ -224,7 +162,7 @@ class PeerState:
             self.closed = True
             self.bare_host.close()
 
-    def kill(self, fault: PeerKill) -> None:
+    def kill(self, *, keeps_names: bool) -> None:
         """Power off the machine. This cancels its ticks, ends any pause and loses unsynced data."""
         kept_ppm = 0 if self.disk_faults is None else self.disk_faults.end_crash()
         self.close()
@@ -233,9 +171,7 @@ class PeerState:
         self.life += 1
         self.paused_until_ns = 0
         self.held = []
-        self.disk.power_cut(PPM if fault.keeps == "names" else 0, lambda _name: 0, kept_ppm=kept_ppm)
-        if fault.keeps is not None:
-            self.host_faults.append(fault)  # the next host of a real process applies it to the real files
+        self.disk.power_cut(PPM if keeps_names else 0, lambda _name: 0, kept_ppm=kept_ppm)
         self._update_call_times()
 
     def halt(self, *, recv_halted: bool) -> None:

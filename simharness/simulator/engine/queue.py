@@ -23,7 +23,7 @@ _BAND_WIDTH: Final = 1 << 40
 # The bands, in dispatch order.
 RELAY_DEQUEUES: Final = 0
 MACHINE_FAULTS: Final = 1
-"""Faults of a real program's machine. They precede `STARTS`, so that they can affect start-up."""
+"""Faults of an external host's machine. They precede `STARTS`, so that they can affect start-up."""
 STARTS: Final = 2
 """The `start` calls at time 0, and then each peer's first tick."""
 MUTATIONS: Final = 3

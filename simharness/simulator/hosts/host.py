@@ -15,7 +15,8 @@ import msgspec
 
 from simharness.simulator.disk.interface import Disk
 from simharness.simulator.rng.streams import HostRng
-from simharness.simulator.scenario.mutations import ConnectionFault, ConnectionReset, Mutation, ProcessExit
+from simharness.simulator.scenario.faults.notices import ChildKilled, ProcessExited, TerminationRequested, WorkerExited
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import PeerDecl
 
 # --- what reaches `recv` -------------------------------------------------------------------------------------------
@@ -75,24 +76,6 @@ class SendFailed(msgspec.Struct, frozen=True, gc=False):
     reason: str
 
 
-class WorkerExited(msgspec.Struct, frozen=True, gc=False):
-    """This host's worker process exited (§6A.3). Only host kinds that accept `WorkerExit` receive it.
-
-    Example:
-        >>> class Agent(sim.Node):
-        ...     def handle_notice(self, notice: sim.host.WorkerExited):
-        ...         self.record("JobFailed", reason=notice.reason)
-        >>> AGENT = sim.JsonKind("example:AGENT", Agent)
-        >>> AGENT.accepts += (sim.fault.WorkerExit,)
-        >>> show(AGENT, sim.fault.WorkerExit(at_ns=100 * MS, peer="a", reason="out of memory"))
-        100 ms, a: {'kind': 'JobFailed', 'reason': 'out of memory'}
-    """
-
-    reason: str
-    status_code: int | None = None
-    signal: int | None = None
-
-
 class SlowedDown(msgspec.Struct, frozen=True, gc=False):
     """Local work now takes `factor_x100 / 100` times as long.
 
@@ -110,56 +93,6 @@ class SlowedDown(msgspec.Struct, frozen=True, gc=False):
     """
 
     factor_x100: int
-
-
-class RequestLoss(ConnectionReset, frozen=True, kw_only=True, tag="request_loss"):
-    """Makes the receiver discard a request. This is an unrecorded step of `ProcessExit.loses_request`."""
-
-
-class GraceExpired(ProcessExit, frozen=True, kw_only=True, tag="grace_expired"):
-    """The SIGKILL after `ProcessSignal.grace_ns`. This is an unrecorded step of that fault."""
-
-    instance: int
-    """The host instance that received the signal. A later instance is not killed."""
-
-
-class ChildKilled(msgspec.Struct, frozen=True, gc=False):
-    """Tells the host of an executable to kill a child process, for `ProcessExit.only_child`."""
-
-
-class ProcessExited(msgspec.Struct, frozen=True, gc=False):
-    """This host's process died, but its machine is up. Only host kinds that accept `ProcessExit` receive it.
-
-    Example:
-        >>> class Daemon(sim.Node):
-        ...     def handle_notice(self, notice: sim.host.ProcessExited):
-        ...         self.record("Crashed")
-        ...         self.perform(sim.host.Halt())
-        >>> DAEMON = sim.JsonKind("example:DAEMON", Daemon)
-        >>> DAEMON.accepts += (sim.fault.ProcessExit,)
-        >>> show(DAEMON, sim.fault.ProcessExit(at_ns=100 * MS, peer="a"))
-        100 ms, a: {'kind': 'Crashed'}
-        100 ms, a: {'kind': 'HostHalted'}
-    """
-
-
-class TerminationRequested(msgspec.Struct, frozen=True, gc=False):
-    """This host's process received SIGTERM. Only host kinds that accept `ProcessSignal` receive it.
-
-    Example:
-        >>> class Member(sim.Node):
-        ...     def handle_notice(self, notice: sim.host.TerminationRequested):
-        ...         self.broadcast("leave")
-        ...         self.perform(sim.host.Halt())
-        ...
-        ...     def on_leave(self, sender):
-        ...         self.record("Left", peer=sender)
-        >>> MEMBER = sim.JsonKind("example:MEMBER", Member)
-        >>> MEMBER.accepts += (sim.fault.ProcessSignal,)
-        >>> show(MEMBER, sim.fault.ProcessSignal(at_ns=100 * MS, peer="a"))
-        100 ms, a: {'kind': 'HostHalted'}
-        101 ms, b: {'kind': 'Left', 'peer': 'a'}
-    """
 
 
 class Command(msgspec.Struct, frozen=True):
@@ -190,7 +123,7 @@ HostMessage = (
     | ProcessExited
     | ChildKilled
     | TerminationRequested
-    | ConnectionFault
+    | Mutation
 )
 """Anything that `Host.recv` may receive: `Received`, `Command`, `TimerFired`, `SendFailed`, or a fault notice.
 
@@ -515,7 +448,7 @@ class HostContext(msgspec.Struct, frozen=True, kw_only=True):
     wanted_events: frozenset[str] | None = None
     """The event kinds that this run reads, or None for all. A host need not build the others."""
     faults: Sequence[Mutation] = ()
-    """The faults so far that a host applies itself, such as stalls and DNS faults, including those before this instance.
+    """The faults so far that a host applies itself, including those before this instance.
 
     The engine appends to it.
     """

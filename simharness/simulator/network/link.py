@@ -10,7 +10,7 @@ it is idle for too long or one of its ends dies. These changes are returned as *
 engine records.
 """
 
-from typing import Final, NamedTuple, assert_never
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -18,16 +18,13 @@ from simharness.simulator.network.jitter import sample_ns
 from simharness.simulator.network.network_events import cache_change, dial_outcome, dial_start
 from simharness.simulator.network.results import Arrive, Notice
 from simharness.simulator.rng.streams import Root, Stream
+from simharness.simulator.scenario.faults.network import DuplicateBurst, LatencySpike, PolicyMutation, RelayBuffer
 from simharness.simulator.scenario.links import NO_DELAY, Delay, LinkPolicy
-from simharness.simulator.scenario.mutations import (
-    DuplicateBurst,
-    LatencySpike,
-    LinkMutation,
-    Mutation,
-    PolicyMutation,
-    RelayBuffer,
-)
+from simharness.simulator.scenario.mutations import LinkMutation
 from simharness.support.units import NS_PER_S, PPM, U64_MAX
+
+_Effects = tuple[tuple[int, LinkMutation], ...]
+"""Faults of a link, each with the time at which it ends."""
 
 _COLD: Final = 0
 _WARMING: Final = 1
@@ -103,7 +100,7 @@ class Link:
         self._draw_override: tuple[int, int, int] | None = None  # see `override_draws`
         self._skipped_before_override = 0
 
-        self.effects: tuple[tuple[int, Mutation], ...] = ()
+        self.effects: _Effects = ()
         """An (end time, fault) pair for each fault on this link, oldest first."""
         self._last_send_ns = 0
         self._last_arrive_ns = 0
@@ -258,16 +255,11 @@ class Link:
         policy = self._policy
         spike_x100 = _NO_SPIKE_X100
         for mutation in newest_by_kind.values():
-            assert isinstance(mutation, LinkMutation), "this lets the type checker find a missing case"
             match mutation:
                 case PolicyMutation():
                     policy = mutation.changed(policy)
                 case LatencySpike():
                     spike_x100 = mutation.factor_x100
-                case RelayBuffer() | DuplicateBurst():
-                    pass  # minimum delays follow below, and duplicates are drawn separately
-                case _:
-                    assert_never(mutation)
         min_delays = [mutation.floor_ns for mutation in active if isinstance(mutation, RelayBuffer)]
         return policy, spike_x100, max(min_delays, default=0)
 

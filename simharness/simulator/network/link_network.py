@@ -10,7 +10,7 @@ links of a route are its *legs*. A *notice* is a network event for the engine to
 
 from collections.abc import Callable
 from operator import add
-from typing import Final, assert_never
+from typing import Final
 
 from msgspec.structs import astuple, replace
 
@@ -31,24 +31,18 @@ from simharness.simulator.network.results import (
     SendOutcome,
 )
 from simharness.simulator.rng.streams import Root, Stream
-from simharness.simulator.scenario.links import NO_DELAY, Delay
-from simharness.simulator.scenario.mutations import (
+from simharness.simulator.scenario.faults.network import (
     DuplicateBurst,
     Heal,
-    LinkMutation,
     MessageDelay,
     MessageLoss,
-    Mutation,
     OneWayCut,
     Partition,
-    PeerKill,
-    PeerMutation,
-    RelayBoot,
-    RelayCapacityChange,
-    RelayKill,
-    RelayPeerConnDown,
-    Restart,
 )
+from simharness.simulator.scenario.faults.peers import PeerKill
+from simharness.simulator.scenario.faults.relays import RelayBoot, RelayCapacityChange, RelayKill, RelayPeerConnDown
+from simharness.simulator.scenario.links import NO_DELAY, Delay
+from simharness.simulator.scenario.mutations import LinkMutation, Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario.topology import DirectRoute, Topology
 from simharness.support.units import PPM
@@ -337,15 +331,10 @@ class LinkNetwork:
                 return self._change_relay(mutation, at_ns)
             case MessageLoss() | MessageDelay():
                 self._message_faults.append(mutation)
-            case PeerMutation() | Restart():
-                pass  # the engine applies these
-            case _:
-                assert_never(mutation)
         return _NO_EFFECT
 
-    def _add_effect(self, mutation: Mutation, at_ns: int) -> None:
+    def _add_effect(self, mutation: LinkMutation, at_ns: int) -> None:
         """Add a mutation to every leg that it names. Messages in flight keep their arrival times."""
-        assert isinstance(mutation, LinkMutation), "only these name legs"
         end_ns = at_ns + mutation.duration_ns
         for leg in self._legs_named_by(mutation):
             leg.effects = (*leg.effects, (end_ns, mutation))

@@ -10,8 +10,8 @@ from typing import Final
 import msgspec
 
 from simharness.simulator.network.queues import BufferedBytes, PortSchedule
+from simharness.simulator.scenario.faults.relays import RelayCapacityChange
 from simharness.simulator.scenario.links import RelayDecl
-from simharness.simulator.scenario.mutations import RelayCapacityChange
 from simharness.support.units import transmission_ns
 
 _MIN_PRUNE_SIZE: Final = 64

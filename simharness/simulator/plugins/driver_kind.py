@@ -14,8 +14,9 @@ import msgspec
 
 from simharness.simulator.hosts.kind import Kind, KindRegistry
 from simharness.simulator.plugins.registry import driver_plugin
-from simharness.simulator.scenario.mutations import Mutation, Triggered
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario
+from simharness.simulator.scenario.triggers import Site, Triggered
 from simharness.support.code_reference import load_reference
 from simharness.support.errors import InputError
 
@@ -49,6 +50,8 @@ class DriverKind(ABC):
 
     Table: type[msgspec.Struct]
     """The type of `Scenario.test`."""
+    Site: type[Site]
+    """The type of `After.site`."""
     peer: str
     """The id of the peer that runs the test function."""
     rejection_event: str
@@ -87,6 +90,10 @@ class DriverKind(ABC):
         self, scenario: Scenario, records: Iterable["Record"], end_ns: int
     ) -> Iterable[Mutation | Triggered]:
         """Return the faults of a run that its test does not allow. Such a fault could fail correct code."""
+
+    @abstractmethod
+    def with_simpler_sites(self, scenario: Scenario) -> Iterable[Scenario]:
+        """Propose variants to the shrinker in which some faults follow sites of a lower `complexity`."""
 
     @abstractmethod
     def fault_sites(self, scenario: Scenario) -> tuple[Hashable, ...]:

@@ -7,7 +7,9 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Literal, NamedTuple
 
-HookName = Literal["decode_event", "describe_event", "coverage", "failure", "history", "job_context", "run_command"]
+HookName = Literal[
+    "decode_event", "describe_event", "coverage", "failure", "fault_timing", "history", "job_context", "run_command"
+]
 """The hooks of the core; see `hooks.py`."""
 
 
@@ -59,6 +61,7 @@ class Plugin(NamedTuple):
         assertions: Assertion classes by their name in scenario files.
         checks: Short names for code that a scenario file would otherwise name as `module:name`, usually check functions.
             A saved file then stays valid when the module moves.
+        faults: Fault classes by their name in scenario files, which each class repeats as its `tag`.
         properties: Subclasses of `SimulationMachine` by their name in `simharness sweep`.
         targets: Subclasses of `SweepTarget` by their name in `simharness sweep`, for runs that no property draws.
         bugs: A sequence of `PlantedBug`, which `simharness bugs` searches for.
@@ -78,6 +81,7 @@ class Plugin(NamedTuple):
     kinds: Mapping[str, str] = MappingProxyType({})
     assertions: Mapping[str, str] = MappingProxyType({})
     checks: Mapping[str, str] = MappingProxyType({})
+    faults: Mapping[str, str] = MappingProxyType({})
     properties: Mapping[str, str] = MappingProxyType({})
     targets: Mapping[str, str] = MappingProxyType({})
     bugs: str | None = None

@@ -9,10 +9,10 @@ from functools import partial
 from inspect import iscoroutinefunction
 from typing import Any, Final, NamedTuple, TypeVar, overload
 
-import msgspec
-
 from simharness.simulator.scenario.fault_ends import leaves_fault_active
-from simharness.simulator.scenario.mutations import GiveCommand, Mutation
+from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.faults.custom import read_mutation
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.run_context.checker_results import mark_read, must_be_read
 
@@ -68,7 +68,7 @@ class Trace(NamedTuple):
 
         :meta private:
         """
-        return [msgspec.convert(event.event["mutation"], Mutation) for event in self.of_kind("Mutation")]
+        return [read_mutation(event.event["mutation"]) for event in self.of_kind("Mutation")]
 
     @property
     def faults_end_ns(self) -> int:

@@ -1,9 +1,9 @@
 """Checks the fault classes and the outage limit that a user passes to `sim.faults` or `world.faults`."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Any, Final
 
-from simharness.simulator.scenario.mutations import FAULT_TYPES
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.support.errors import ArgumentError
 
 _MAX_OUTAGE_SECONDS: Final = 86_400
@@ -21,25 +21,29 @@ def checked_outage_ms(seconds: Any, *, where: str) -> int:
     return int(round(seconds * _MS_PER_S, 0))
 
 
-def checked_kinds(arguments: Iterable[object], *, offered: Iterable[str], where: str) -> tuple[str, ...]:
-    """Validate fault classes, and return their kind names, such as `peer_kill` for `PeerKill`.
+def checked_classes(
+    arguments: Iterable[object], *, offered: Collection[type[Mutation]], own_base: type[Mutation], where: str
+) -> list[type[Mutation]]:
+    """Validate fault classes.
 
     Args:
         arguments: The values that the user passed.
-        offered: The names of the fault kinds that the caller can inject.
+        offered: Our fault classes that the caller can inject.
+        own_base: The base class of the user's own faults that the caller can inject.
         where: The API call to name in an error message.
 
     Raises:
-        ArgumentError: If an argument is not the class of an offered kind.
+        ArgumentError: If an argument is not such a class.
     """
-    kind_by_class: dict[type, str] = {FAULT_TYPES[kind]: kind for kind in offered}
-    choices = "choose from `sim.fault`: " + ", ".join(cls.__name__ for cls in kind_by_class)
-    kinds = []
+    names = ", ".join(cls.__name__ for cls in offered)
+    choices = f"choose from `sim.fault`: {names}, or your own subclass of {own_base.__name__}"
+    classes = []
     for argument in arguments:
         if not isinstance(argument, type):
-            advice = "give each kind as an argument, as in `faults(sim.fault.Stall, sim.fault.Restart)`"
+            advice = "give each kind as an argument, as in `faults(sim.fault.PeerPause, sim.fault.Restart)`"
             raise ArgumentError(where, f"{argument!r} is not a fault class; {advice}, and {choices}")
-        if argument not in kind_by_class:
+        is_own = issubclass(argument, own_base) and argument is not own_base
+        if not (is_own or argument in offered):
             raise ArgumentError(where, f"cannot inject {argument.__name__}; {choices}")
-        kinds.append(kind_by_class[argument])
-    return tuple(kinds)
+        classes.append(argument)
+    return classes

@@ -6,7 +6,9 @@ A *lasting* fault has no duration. It stays active until another mutation repair
 
 from collections.abc import Iterable
 
-from simharness.simulator.scenario.mutations import ClockFault, Mutation, RelayCapacityChange, RelayPeerConnDown
+from simharness.simulator.scenario.faults.peers import ClockFault
+from simharness.simulator.scenario.faults.relays import RelayCapacityChange, RelayPeerConnDown
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
 
 

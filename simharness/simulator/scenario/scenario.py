@@ -11,8 +11,10 @@ from typing import Any, Final, Literal
 import msgspec
 
 from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.faults.command import GiveCommand
 from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, RelayDecl
-from simharness.simulator.scenario.mutations import GiveCommand, Mutation, Triggered
+from simharness.simulator.scenario.mutations import Mutation
+from simharness.simulator.scenario.triggers import Triggered
 
 ID_RULE: Final = "an id is 1 to 64 characters of A-Z a-z 0-9 . _ - and does not start with a dot"
 _ID: Final = re.compile(r"(?!\.)[A-Za-z0-9._-]{1,64}")

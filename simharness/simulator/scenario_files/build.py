@@ -17,28 +17,15 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
-from simharness.processes.shared.interactions import INTERACTION
-from simharness.processes.shared.program_events import EXECUTABLE_KIND
-from simharness.simulator.hosts.kind import Kind, KindRegistry, PeerFacts, accepted_mutations
+from simharness.simulator.hosts.kind import Kind, KindRegistry, PeerFacts
 from simharness.simulator.plugins.driver_kind import driver_kind
+from simharness.simulator.plugins.fault_classes import find_fault_class
 from simharness.simulator.plugins.registry import assertion_class, assertion_table, check_names
 from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.faults.peers import ClockOffset
+from simharness.simulator.scenario.faults.relays import RelayPeerConnDown
 from simharness.simulator.scenario.links import LinkPolicy, LinkRef, RelayDecl
-from simharness.simulator.scenario.mutations import (
-    MUTATION_TYPES,
-    OTHERS,
-    RECORDER,
-    SAME_KIND,
-    After,
-    ClockOffset,
-    Mutation,
-    RelayCapacityChange,
-    RelayPeerConnDown,
-    Stall,
-    Triggered,
-    as_table,
-    resolve_targets,
-)
+from simharness.simulator.scenario.mutations import Mutation, as_table
 from simharness.simulator.scenario.scenario import (
     LinkDecl,
     MeshDecl,
@@ -48,6 +35,8 @@ from simharness.simulator.scenario.scenario import (
     SnapshotDecl,
 )
 from simharness.simulator.scenario.topology import Topology
+from simharness.simulator.scenario.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered, resolve_targets
+from simharness.simulator.scenario_files.custom_faults import check_fault_class
 from simharness.simulator.scenario_files.default_assertions import with_default_assertions
 from simharness.simulator.scenario_files.error_text import quote_text, type_word, unknown
 from simharness.simulator.scenario_files.host_ids import DeclaredIds, PeerIds
@@ -61,12 +50,13 @@ from simharness.simulator.scenario_files.schema import (
     Complain,
     Spec,
     by_reference,
+    mutation_kinds,
     read,
     spec_of,
     split_overrides,
 )
 from simharness.simulator.scenario_files.source_files import SourceFile
-from simharness.support.errors import InputError
+from simharness.support.errors import ArgumentError, InputError
 
 Reconfigure = Callable[[str, Mapping[str, Any]], Mapping[str, Any]]
 """A function that takes a peer's kind and raw `kind_config`, with the kind's table merged, and returns a replacement."""
@@ -78,9 +68,6 @@ _DEFAULT_TICK_NS: Final = 100_000_000
 """The tick period of a scenario that gives none."""
 
 _Entry = TypeVar("_Entry", bound=msgspec.Struct)
-
-
-_MUTATIONS: Final[Mapping[str, type[Mutation]]] = {cls.kind: cls for cls in MUTATION_TYPES}
 
 
 class _Head(NamedTuple):
@@ -109,7 +96,10 @@ def build(document: Document, kinds: KindRegistry, reconfigure: Reconfigure | No
     relays = tuple(_read_relays(document))
     routes = _read_routes(document, names, head.link)
     mutation_entries = _table_entries(document, "mutations")
-    faults = tuple(_read_mutations(mutation_entries, names, routes, peer_kinds, head.duration_ns))
+    has_driver = "test" in document.values
+    faults = tuple(
+        _read_mutations(mutation_entries, names, routes, peer_kinds, head.duration_ns, has_driver=has_driver)
+    )
     snapshots = tuple(_read_snapshots(document, head.duration_ns))
     assertions = tuple(_read_assertions(document, names, head.duration_ns))
     shrink, _ = _read_optional_table(document, "shrink", SHRINK, {})
@@ -346,8 +336,8 @@ def _read_trigger(entry: dict[str, Any], names: DeclaredIds, complain: Complain)
 
     values, valid = read(spec_of(After), table, complain_after)
     valid &= names.check_references(values, complain_after)
-    if valid and "site" in values and values["event"] != INTERACTION:
-        complain_after("site", f'needs event = "{INTERACTION}"; other events have no site')
+    if valid and "site" in values and values["event"] != values["site"].event_kind:
+        complain_after("site", f'needs event = "{values["site"].event_kind}"; other events have no site')
     return (After(**values), True) if valid else (unknown_event, False)
 
 
@@ -357,8 +347,11 @@ def _read_mutations(
     routes: Routes,
     kind_by_peer: dict[str, Kind],
     duration_ns: int | None,
+    *,
+    has_driver: bool,
 ) -> Iterator[Mutation | Triggered]:
     peers_by_kind = _group_peers_by_kind(kind_by_peer)
+    find_class = partial(_find_mutation_class, has_driver=has_driver)
     for _, entry, complain in entries:
         fields = entry
         after: After | None = None
@@ -367,7 +360,7 @@ def _read_mutations(
             after, after_valid = _read_trigger(entry, names, complain)
             fields = {key: value for key, value in entry.items() if key != "after"}
             fields["at_ns"] = 0  # a required field, which gets its real value when the trigger fires
-        cls: type[Mutation] | None = _find_entry_type(fields, complain, "mutation", _MUTATIONS.get, _MUTATIONS.keys)
+        cls = _find_entry_type(fields, complain, "mutation", find_class, mutation_kinds)
         if cls is None:
             continue
         values, valid = read(spec_of(cls), fields, complain)
@@ -384,7 +377,7 @@ def _read_mutations(
             resolved = _resolve_placeholders(cls, values, candidates, recorders, complain)
         _check_instant(resolved, duration_ns, complain)
         ids_are_declared = names.check_references(resolved, complain)
-        _check_peers_accept(cls.kind, resolved, kind_by_peer, complain)
+        _check_peers_accept(cls, resolved, kind_by_peer, complain)
 
         if cls is RelayPeerConnDown and valid and ids_are_declared:
             routes.check_through(resolved["relay"], resolved["source"], resolved["target"], complain)
@@ -393,9 +386,19 @@ def _read_mutations(
         if cls is ClockOffset and after is None:
             _check_clock(values, complain)
         if valid:
-            _check_optional_fields(cls, values, complain)
             mutation = cls(**values)
+            for field, rule in mutation.mistakes():
+                complain(field, rule)
             yield mutation if after is None else Triggered(after=after, mutation=mutation)
+
+
+def _find_mutation_class(kind: str, *, has_driver: bool) -> type[Mutation] | None:
+    cls = find_fault_class(kind)
+    if cls is not None:
+        check_fault_class(cls)
+        if cls.needs_driver and not has_driver:
+            raise ArgumentError(kind, f"{kind} runs in a test function, so it needs the table [test]")
+    return cls
 
 
 def _group_peers_by_kind(kind_by_peer: dict[str, Kind]) -> dict[str, list[str]]:
@@ -453,7 +456,7 @@ def _resolve_placeholders(
 
 
 def _check_peers_accept(
-    mutation: str, values: dict[str, Any], kind_by_peer: dict[str, Kind], complain: Complain
+    cls: type[Mutation], values: dict[str, Any], kind_by_peer: dict[str, Kind], complain: Complain
 ) -> None:
     """Report a mutation that the kind of its peer does not accept (§6A.3)."""
     fields = {"peer": values["peer"]} if "peer" in values else {}
@@ -462,9 +465,9 @@ def _check_peers_accept(
         kind = kind_by_peer.get(peer)
         if kind is None:
             continue
-        if mutation not in accepted_mutations(kind):
-            complain(field, f"host kind {kind.kind_tag} of {quote_text(peer)} accepts no {mutation}")
-        elif values.get("only_child") and kind.kind_tag != EXECUTABLE_KIND:
+        if not cls.is_accepted_by(kind):
+            complain(field, f"host kind {kind.kind_tag} of {quote_text(peer)} accepts no {cls.kind}")
+        elif values.get("only_child") and not kind.has_child_processes:
             complain("only_child", f"{quote_text(peer)} is not an executable, so it has no child processes")
 
 
@@ -548,7 +551,7 @@ def mistakes_in_mutation(mutation: Mutation, scenario: Scenario, kinds: Mapping[
     kind_by_peer = {peer.id: kinds[peer.kind] for peer in scenario.peers}
     mistakes: list[tuple[str, str]] = []
     entry = (0, as_table(mutation), lambda field, rule: mistakes.append((field, rule)))
-    list(_read_mutations([entry], names, routes, kind_by_peer, duration_ns=None))
+    list(_read_mutations([entry], names, routes, kind_by_peer, duration_ns=None, has_driver=scenario.test is not None))
     return mistakes
 
 
@@ -564,8 +567,6 @@ def _document_with_ids(scenario: Scenario) -> Document:
 
 
 # --- rules between the fields of one mutation or assertion -------------------------------------------------------------
-
-_CAPACITY_FIELDS: Final = ("ingress_capacity_bps", "egress_capacity_bps_per_link", "queue_depth_bytes")
 
 
 def _check_instant(values: dict[str, Any], duration_ns: int | None, complain: Complain) -> None:
@@ -605,30 +606,11 @@ def _check_partition(values: dict[str, Any], complain: Complain) -> None:
 
 def _check_lost_request(values: dict[str, Any], after: After | None, complain: Complain) -> None:
     """Report `loses_request` on a crash that does not hit the sender of a request."""
-    follows_request = after is not None and after.site is not None and after.site.type == "request"
+    follows_request = after is not None and after.site is not None and after.site.is_request
     targets = values.get("peers", (values.get("peer"),))
     hits_sender = follows_request and targets == (RECORDER,)
     if values.get("loses_request") and not hits_sender:
         complain("loses_request", f"needs a request as `after.site`, and {RECORDER} as the only peer")
-
-
-def _check_optional_fields(cls: type[Mutation], values: dict[str, Any], complain: Complain) -> None:
-    """Report a wrong combination of optional fields. All fields must be valid, or they would look absent."""
-    if cls is Stall:
-        _check_stall(values, complain)
-    elif cls is RelayCapacityChange:
-        _check_capacity_change(values, complain)
-
-
-def _check_stall(values: dict[str, Any], complain: Complain) -> None:
-    if ("prob_ppm" in values) == ("line" in values):
-        complain("prob_ppm", "give either `prob_ppm` for random stalls, or `line` for a single one")
-    elif "line" in values and not values["line"].strip():
-        complain("line", "is empty; copy the `line` from a ProgramStalled event")
-    elif "nth" in values and "line" not in values:
-        complain("nth", "counts the points on a line; give `line` in place of `prob_ppm`, or remove it")
-    elif values.get("exclusive") and "line" not in values:
-        complain("exclusive", "applies to a single stall; give `line` in place of `prob_ppm`, or remove it")
 
 
 def _check_clock(values: dict[str, Any], complain: Complain) -> None:
@@ -639,12 +621,6 @@ def _check_clock(values: dict[str, Any], complain: Complain) -> None:
         complain(
             "offset_ns", f"{offset_ns} sets the clock to a time before 0; at at_ns {at_ns} it is at least {-at_ns}"
         )
-
-
-def _check_capacity_change(values: dict[str, Any], complain: Complain) -> None:
-    """Report a capacity change that changes nothing. The values must be valid."""
-    if not any(name in values for name in _CAPACITY_FIELDS):
-        complain("", f"changes nothing; give at least one of {', '.join(_CAPACITY_FIELDS)}")
 
 
 def _too_late_message(what: str, at_ns: int, duration_ns: int) -> str:

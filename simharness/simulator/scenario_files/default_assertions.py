@@ -13,7 +13,6 @@ from simharness.simulator.hosts.external import PROGRAM_FAILED
 from simharness.simulator.plugins.external_peers import external_kind, external_peers
 from simharness.simulator.plugins.registry import assertion_class
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.mutations import Stall
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario
 
 _cached_assertion_class: Any = cache(assertion_class)
@@ -39,9 +38,8 @@ def with_default_assertions(scenario: Scenario) -> Scenario:
     """
     if not external_peers(scenario):
         return scenario
-    guards = []
-    if any(isinstance(fault, Stall) and fault.line for fault in scenario.mutations):
-        guards.append(_cached_assertion_class("stalls_occur")())
+    guard_kinds = dict.fromkeys(fault.guard() for fault in scenario.mutations)
+    guards = [_cached_assertion_class(kind)() for kind in guard_kinds if kind is not None]
     if scenario.test is not None:
         guards.append(_cached_assertion_class("test_applies")())
     added = list(default_assertions(scenario.peers, scenario.assertions))

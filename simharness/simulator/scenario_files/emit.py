@@ -15,8 +15,9 @@ import tomli_w
 
 from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.plugins.external_peers import external_kind
-from simharness.simulator.scenario.mutations import Triggered, as_table
+from simharness.simulator.scenario.mutations import as_table
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario
+from simharness.simulator.scenario.triggers import Triggered
 
 _ALWAYS_WRITTEN: Final = ("at_ns", "preserve_state", "queue_discipline")
 

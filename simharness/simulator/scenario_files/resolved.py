@@ -11,11 +11,14 @@ from typing import Any
 import msgspec
 
 from simharness.simulator.plugins.driver_kind import driver_kind
+from simharness.simulator.plugins.fault_classes import find_fault_class
 from simharness.simulator.plugins.registry import assertion_class
 from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.faults.custom import read_mutation
 from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, RelayDecl
-from simharness.simulator.scenario.mutations import After, Mutation, Triggered
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, ShrinkLimits, SnapshotDecl
+from simharness.simulator.scenario.triggers import After, Triggered
 from simharness.simulator.scenario_files.schema import by_reference
 from simharness.support.canonical_json import unwritable
 from simharness.support.errors import InputError
@@ -71,7 +74,7 @@ def read_resolved(text: str) -> Scenario:
         relays=document.relays,
         meshes=tuple([_read_link_or_mesh(MeshDecl, mesh) for mesh in document.meshes]),
         links=tuple([_read_link_or_mesh(LinkDecl, link) for link in document.links]),
-        mutations=tuple([msgspec.convert(table, Mutation) for table in document.mutations if "after" not in table]),
+        mutations=tuple([_read_mutation(table) for table in document.mutations if "after" not in table]),
         triggered=tuple([_read_triggered(table) for table in document.mutations if "after" in table]),
         snapshots=document.snapshots,
         assertions=tuple(map(read_assertion, document.assertions)),
@@ -108,7 +111,26 @@ def _complete_peer(peer: PeerDecl, test: dict[str, Any]) -> PeerDecl:
 def _read_triggered(table: dict[str, Any]) -> Triggered:
     """Read a mutation that waits for an event. Its `at_ns` is a placeholder until that event occurs."""
     rest = {key: value for key, value in table.items() if key != "after"} | {"at_ns": 0}
-    return Triggered(after=msgspec.convert(table["after"], After), mutation=msgspec.convert(rest, Mutation))
+    trigger = msgspec.convert(table["after"], dict[str, Any])
+    site = trigger.pop("site", None)
+    after = msgspec.convert(trigger, After)
+    if site is not None:
+        after = msgspec.structs.replace(after, site=msgspec.convert(site, driver_kind().Site))
+    return Triggered(after=after, mutation=_read_mutation(rest))
+
+
+def _read_mutation(table: dict[str, Any]) -> Mutation:
+    """Return the mutation of one table. A class that it names as `module:Class` is not imported."""
+    kind = table.get("kind")
+    try:
+        is_known = isinstance(kind, str) and (":" in kind or find_fault_class(kind) is not None)
+    except InputError as error:
+        raise ValueError(f"mutations: {error.problem.rule}") from None
+    if not is_known:
+        raise ValueError(f"mutations: unknown kind {shown(kind)}; install the package that defines it")
+    if (reason := unwritable(table)) is not None:
+        raise ValueError(f"mutations: {reason}")
+    return read_mutation(table)
 
 
 def _read_link_or_mesh(cls: type[MeshDecl | LinkDecl], table: dict[str, Any]) -> Any:

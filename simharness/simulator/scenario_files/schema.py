@@ -15,10 +15,14 @@ from typing import Any, Final, Literal, NamedTuple, Union, get_args, get_origin
 
 import msgspec
 
+from simharness.simulator.plugins.driver_kind import driver_kind
+from simharness.simulator.plugins.fault_classes import is_fault_kind, named_faults
 from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.faults.command import GiveCommand, to_toml_value
 from simharness.simulator.scenario.links import LinkOverrides, LinkRef
-from simharness.simulator.scenario.mutations import MUTATION_TYPES, to_toml_value
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl
+from simharness.simulator.scenario.triggers import Site
 from simharness.simulator.scenario_files.error_text import key_shown, type_word, unknown
 from simharness.support.canonical_json import unwritable
 from simharness.support.units import PPM, U64_MAX
@@ -161,6 +165,10 @@ def _nested_table(kind: type[msgspec.Struct]) -> Validator:
     return check
 
 
+def _site(value: Any) -> _Mistakes | None:
+    return _nested_table(driver_kind().Site)(value)
+
+
 def _link_refs(value: Iterable[Any]) -> tuple[LinkRef, ...]:
     return tuple(LinkRef(source=item["from"], target=item["to"]) for item in value)
 
@@ -181,6 +189,8 @@ def _field_for(name: str, annotation: Any) -> Field:  # noqa: C901  # one case f
         return Field(name, _non_empty_string if name == "name" else _string)
     if annotation is bool:
         return Field(name, of_type(bool))
+    if annotation is Site:  # the driver's class is imported only for a file that has a site
+        return Field(name, _site, lambda value: msgspec.convert(value, driver_kind().Site))
     if isinstance(annotation, type) and issubclass(annotation, msgspec.Struct):
         return Field(name, _nested_table(annotation), lambda value: msgspec.convert(value, annotation))
     match get_origin(annotation), get_args(annotation):
@@ -211,10 +221,21 @@ def spec_of(kind: type[msgspec.Struct]) -> Spec:
             continue
         key = _TOML_NAMES.get(item.name, item.name)
         fields[key] = _field_for(item.name, item.type)
-        is_time_of_mutation = item.name == "at_ns" and kind in MUTATION_TYPES  # optional only in Python
+        is_time_of_mutation = item.name == "at_ns" and issubclass(kind, Mutation)  # optional only in Python
         if is_time_of_mutation or (item.required and item.name != "kind_config"):
             required.append(key)
     return Spec(fields, tuple(required))
+
+
+def mutation_kinds() -> list[str]:
+    """Return the short names of all mutations, for an error message."""
+    return [*named_faults(), GiveCommand.kind]
+
+
+def _mutation_kind(value: Any) -> _Mistakes | None:
+    if type(value) is str and (":" in value or value == GiveCommand.kind or is_fault_kind(value)):
+        return None  # a user's class is imported only if the scenario has such a fault
+    return choice(mutation_kinds(), {})(value)
 
 
 HEAD: Final = Spec(
@@ -229,11 +250,7 @@ HEAD: Final = Spec(
 TICK: Final = Spec({"period_ns": _field_for("period_ns", int)}, ("period_ns",))
 SHRINK: Final = Spec(
     {
-        "faults": Field(
-            "faults",
-            array(choice([cls.kind for cls in MUTATION_TYPES], {}), may_be_empty=True),
-            tuple,
-        ),
+        "faults": Field("faults", array(_mutation_kind, may_be_empty=True), tuple),
         "min_peers": Field("min_peers", integer(1, U64_MAX)),
     },
     (),

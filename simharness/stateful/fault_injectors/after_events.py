@@ -8,56 +8,29 @@ The rule `SimulationMachine.after_event` asks the injector which fault kinds are
 then draws its faults from `triggered`.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import Final, NamedTuple, Protocol
 
-import msgspec
 from hypothesis import strategies as st
 
-from simharness.processes.shared.program_events import PROGRAM_PRINTED, PROGRAM_STARTED
 from simharness.search.draws._hypothesis import composite
 from simharness.search.draws.numbers import logarithmic, pick
 from simharness.search.example.fault_injector import FaultInjector
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
-from simharness.search.faults.kinds import FAULTS
 from simharness.search.faults.state import FaultState
-from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import (
-    OTHERS,
-    RECORDER,
-    SAME_KIND,
-    After,
-    ClockFault,
-    Cut,
-    DiskCorruption,
-    DiskCrash,
-    DiskFault,
-    LatencySpike,
-    MessageDelay,
-    MessageLoss,
-    Mutation,
-    PeerKill,
-    PeerPause,
+from simharness.search.faults.strategies import faults_of_kind
+from simharness.simulator.plugins.fault_classes import fault_class
+from simharness.simulator.scenario.faults.disks import DiskCorruption, DiskCrash
+from simharness.simulator.scenario.faults.peers import (
     PeerResurrect,
-    PeerSlow,
-    PolicyMutation,
-    ProcessExit,
     Restart,
-    TimedFault,
-    Triggered,
-    kind_of,
-    kinds_in,
 )
+from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutations import Mutation, kind_of
+from simharness.simulator.scenario.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered
 from simharness.stateful.fault_injectors.drawn_times import DrawnTimesInjector, Pace
 from simharness.support.units import NS_PER_MS
-
-# The faults that can follow an event. `tests/stateful/test_after_events.py` lists all the others.
-_PEER_FAULTS: Final = kinds_in(PeerKill, PeerPause, PeerSlow, ProcessExit, Restart, ClockFault, DiskFault)
-_MESSAGE_FAULTS: Final = kinds_in(MessageLoss, MessageDelay)
-_NETWORK_FAULTS: Final = kinds_in(Cut, LatencySpike, PolicyMutation)
-
-_STARTUP_EVENTS: Final = (PROGRAM_STARTED, PROGRAM_PRINTED)
 
 # Some bugs only appear after the same fault has struck many times.
 _REPEATS: Final = 12
@@ -80,15 +53,6 @@ _STAGGER_PERCENT: Final = st.sampled_from((0, 0, 50, 100))
 _DELAYS_MS: Final = st.just(0) | logarithmic(10, 1_000) | logarithmic(100, 1_000)
 
 
-def aimable(kind: str, state: FaultState) -> bool:
-    """Return whether this kind of fault can follow an event, no matter which peer records it."""
-    if kind in _PEER_FAULTS:
-        return state.all_accept(kind)
-    if kind in _MESSAGE_FAULTS:
-        return bool(state.message_kinds)
-    return kind in _NETWORK_FAULTS
-
-
 class AfterEventsInjector(FaultInjector):
     """Lets the built-in rules add event-triggered faults, and no others."""
 
@@ -104,7 +68,7 @@ class AfterEventsInjector(FaultInjector):
             return ()
         if not self._named_events and not self._run.event_counts:
             return ()
-        return tuple(kind for kind in self._pace.kinds if aimable(kind, self._run.fault_state))
+        return tuple(kind for kind in self._pace.kinds if fault_class(kind).can_follow_event(self._run.fault_state))
 
     def or_fallback(self) -> FaultInjector:
         """Fall back to randomly timed faults if the first event takes too long to arrive.
@@ -147,7 +111,12 @@ class _TimedMutation(NamedTuple):
 
 @composite
 def triggered(
-    draw: st.DrawFn, kinds: Sequence[str], allowed: Faults, state: FaultState, run: Events
+    draw: st.DrawFn,
+    kinds: Sequence[str],
+    allowed: Faults,
+    state: FaultState,
+    run: Events,
+    restart_events: Container[str] = (),
 ) -> tuple[Triggered, ...]:
     """Draw an event and an incident, which is one or two faults and their repairs.
 
@@ -155,10 +124,11 @@ def triggered(
 
     Args:
         draw: Supplied by Hypothesis.
-        kinds: The kinds of fault to choose from. All must be `aimable`.
+        kinds: The kinds of fault to choose from. Each must be able to follow an event.
         allowed: The property's fault settings.
         state: The peers and the faults that are currently active.
         run: The events recorded so far.
+        restart_events: As in `FaultTiming`.
     """
     event = _draw_event(draw, allowed, run.event_counts)
     delay_ns = draw(_DELAYS_MS) * NS_PER_MS
@@ -168,7 +138,7 @@ def triggered(
     occurrences = run.event_counts.get(event, 0)
     first_nth = max(1, occurrences)
     faults = []
-    for repeat in range(_repeat_count(event, incident, allowed)):
+    for repeat in range(_repeat_count(incident, allowed, follows_restarts=event in restart_events)):
         nth = first_nth + repeat * stride
         start_ns = delay_ns
         if nth == occurrences:
@@ -205,10 +175,9 @@ def _draw_incident(
 
     incident = []
     for index, kind in enumerate(drawn_kinds):
-        fault = draw(FAULTS[kind].draws(allowed, state, now_ns))
+        fault = draw(faults_of_kind(kind, allowed, state, now_ns))
         fault = fault.aimed_at(peer=target.peer, cut=target.cut, links=target.links)
-        if isinstance(fault, TimedFault):
-            fault = msgspec.structs.replace(fault, duration_ns=duration_ns)
+        fault = fault.with_duration(duration_ns)
 
         stagger_percent = 0 if index == 0 else draw(_STAGGER_PERCENT)
         offset_ns = duration_ns * stagger_percent // 100
@@ -236,13 +205,13 @@ def _draw_target(draw: st.DrawFn, state: FaultState) -> _Target:
     return _Target(peer=victim, cut=outbound, links=links_by_direction[draw(_DIRECTIONS)])
 
 
-def _repeat_count(event: str, incident: Sequence[_TimedMutation], allowed: Faults) -> int:
+def _repeat_count(incident: Sequence[_TimedMutation], allowed: Faults, *, follows_restarts: bool) -> int:
     # A restarted server records its start-up events again, so each restart would trigger the next.
     # Keep that loop short, unless the user asked for this event by name.
     restarts_a_peer = any(
         isinstance(mutation, Restart | PeerResurrect | DiskCrash | DiskCorruption) for mutation, _ in incident
     )
-    if restarts_a_peer and event in _STARTUP_EVENTS and not allowed.events:
+    if restarts_a_peer and follows_restarts and not allowed.events:
         return _REPEATS_IN_RESTART_LOOP
     return _REPEATS
 

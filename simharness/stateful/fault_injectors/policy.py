@@ -3,7 +3,7 @@
 Each fault injector finds bugs that the others rarely find, so each gets a share of the examples. If
 several are drawn, the first in this list wins:
 
-1. `WhileWorkingInjector` hits a single program while it is busy.
+1. The injector of a plugin's `FaultTiming` hits the plugin's hosts while they are busy.
 2. `Nemesis` injects a plan of related faults, aimed at roles such as the leader.
 3. `AfterEventsInjector` allows only event-triggered faults.
 4. `DrawnTimesInjector`, the default, allows faults at random times as well.
@@ -15,24 +15,22 @@ from collections.abc import Callable
 from typing import Final, NamedTuple, Self
 
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
-from simharness.processes.faults.while_working import WhileWorkingInjector, kinds_while_working
-from simharness.processes.shared.program_events import PROCESS_KINDS
 from simharness.search.draws._hypothesis import Draws
 from simharness.search.example.fault_injector import FaultInjector, ScriptedInjector
+from simharness.search.example.fault_timing import FAULT_TIMING, FaultTiming
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import ENDS, Faults
-from simharness.search.faults.kinds import MACHINE_FAULTS, faults_from_start
 from simharness.search.nemesis.nemesis import Nemesis
+from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.scenario.scenario import Scenario
-from simharness.stateful.fault_injectors.after_events import AfterEventsInjector, aimable
+from simharness.stateful.fault_injectors.after_events import AfterEventsInjector
 from simharness.stateful.fault_injectors.drawn_times import DrawnTimesInjector, Pace
 from simharness.stateful.fault_injectors.subject import PropertySubject
 
 _SPACING_DIVISORS: Final = st.sampled_from((2, 4, 8, 16, 1_000))
 """Small values leave the system time to work between faults. Large values make faults overlap."""
-_WHILE_WORKING: Final = st.sampled_from((False, True, True))
-"""A third of a single program's examples keep random times, to cover lasting faults and idle phases."""
 
 
 def _suits_plans(allowed: Faults, scenario: Scenario) -> bool:
@@ -59,8 +57,7 @@ class Policy(NamedTuple):
     only_after_events: bool
     spacing_divisor: int
     """The minimum gap between instants with faults is the time available for faults, divided by this number."""
-    while_working: tuple[str, ...]
-    """The fault kinds for `WhileWorkingInjector`. Empty if the example does not use that injector."""
+    timing: FaultTiming
 
     @classmethod
     def draw(cls, draws: Draws, allowed: Faults, scenario: Scenario, *, may_skip_rules: bool) -> Self:
@@ -75,18 +72,17 @@ class Policy(NamedTuple):
             kinds = draws(allowed.subsets())
             if allowed.has_triggers:
                 only_after_events = draws(st.booleans())
-        while_working: tuple[str, ...] = ()
-        if may_skip_rules and not allowed.from_ms:
-            while_working = kinds_while_working(kinds, allowed, scenario)
-        if while_working and not draws(_WHILE_WORKING):
-            while_working = ()
-        return cls(allowed, kinds, has_plan, only_after_events, draws(_SPACING_DIVISORS), while_working)
+        timing_class = next(iter(FAULT_TIMING.of_scenario(scenario)), FaultTiming)
+        timing = timing_class(draws, replace(allowed, kinds=kinds), scenario, may_skip_rules=may_skip_rules)
+        return cls(allowed, kinds, has_plan, only_after_events, draws(_SPACING_DIVISORS), timing)
 
     def start(
         self, draws: Draws, run: Simulation, last_ns: int, name_leader: Callable[[], str | None] | None
     ) -> tuple[FaultInjector, Pace]:
         """Create the injector and the rate limit for a new run. The other arguments are those of `PropertySubject`."""
-        only_after_events = self.only_after_events and any(aimable(kind, run.fault_state) for kind in self.kinds)
+        only_after_events = self.only_after_events and any(
+            fault_class(kind).can_follow_event(run.fault_state) for kind in self.kinds
+        )
         spacing_ns = max(0, last_ns - self.allowed.from_ns) // self.spacing_divisor
         first_ns = 0 if only_after_events else spacing_ns
         pace = Pace(run, self.kinds, first_ns=first_ns, spacing_ns=spacing_ns, last_ns=last_ns)
@@ -100,19 +96,4 @@ class Policy(NamedTuple):
             injector = AfterEventsInjector(run, self.allowed, pace)
         else:
             injector = DrawnTimesInjector(run, after_events=AfterEventsInjector(run, self.allowed, pace))
-        if self.while_working:
-            injector = WhileWorkingInjector(run, draws, self.while_working, self.allowed, last_ns)
-
-        if not self.allowed.from_ms and any(peer.kind in PROCESS_KINDS for peer in run.base.peers):
-            self._inject_startup_faults(draws, run, last_ns)
-        return injector, pace
-
-    def _inject_startup_faults(self, draws: Draws, run: Simulation, last_ns: int) -> None:
-        """Inject faults at time 0, since a program may do all its work before any rule has a turn."""
-        # `WhileWorkingInjector` never injects these kinds, so this is their only chance.
-        is_certain = bool(self.while_working)
-        for kind in MACHINE_FAULTS:
-            if kind in self.kinds:
-                strategy = faults_from_start(kind, self.allowed, run.fault_state, last_ns, is_certain=is_certain)
-                for fault in draws(strategy):
-                    run.inject(fault)
+        return self.timing.start(draws, run, injector, last_ns), pace

@@ -13,7 +13,8 @@ from simharness.search.nemesis.leaders import Leaders
 from simharness.search.nemesis.nemesis import MessageCounts, Moment
 from simharness.search.nemesis.plans import Cue, Window
 from simharness.simulator.engine.records import EventRecord
-from simharness.simulator.scenario.mutations import After, Mutation
+from simharness.simulator.scenario.mutations import Mutation
+from simharness.simulator.scenario.triggers import After
 from simharness.support.units import NS_PER_MS
 
 _MAX_STEPS: Final = 128

@@ -13,6 +13,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
+from msgspec import convert
 from msgspec.structs import replace
 
 from simharness.search.example.saved_step import SavedStep, parse_step
@@ -24,12 +25,14 @@ from simharness.search.example.step import (
     StepError,
 )
 from simharness.simulator.checks.checker import Checker, whole_stream
+from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.scenario.assertions import ReplayingAssertion
-from simharness.simulator.scenario.mutations import Mutation, kind_of
+from simharness.simulator.scenario.faults.custom import UnloadedFault
+from simharness.simulator.scenario.mutations import Mutation, as_table, kind_of
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.stateful.steps.replay import replay
 from simharness.support.code_reference import load_reference, reference_of
-from simharness.support.errors import InputError
+from simharness.support.errors import ArgumentError, InputError
 from simharness.support.process_state import side_effects_limited
 from simharness.support.safe_repr import describe_exception, responsible_frame, shown
 
@@ -60,13 +63,25 @@ def _replay_in(
     scenario: Scenario, factory: Callable[[], Any], steps: Sequence[Step | SavedStep], injected: Iterable[str]
 ) -> Replayed:
     """Replay steps, after removing the mutations that they are about to inject again."""
-    mutations = list(scenario.mutations)
+    mutations = list(map(_loaded, scenario.mutations))
+    triggered = tuple([replace(entry, mutation=_loaded(entry.mutation)) for entry in scenario.triggered])
     for line in injected:
         matches = [index for index, item in enumerate(mutations) if _injected_line(item) == line]
         if matches:
             del mutations[matches[-1]]  # a step comes after the faults of its instant
     with side_effects_limited():
-        return replay(factory, replace(scenario, mutations=tuple(mutations)), steps)
+        return replay(factory, replace(scenario, mutations=tuple(mutations), triggered=triggered), steps)
+
+
+def _loaded(mutation: Mutation) -> Mutation:
+    """Import the class of a user's fault that was read from a bundle. The replay runs the user's code anyway."""
+    if not isinstance(mutation, UnloadedFault):
+        return mutation
+    cls = fault_class(mutation.kind)
+    try:
+        return convert(as_table(mutation) | {"kind": cls.kind}, cls)
+    except ValueError as error:
+        raise ArgumentError(mutation.kind, f"has other fields than the saved fault: {error}") from None
 
 
 def with_rules_hold(

@@ -13,8 +13,10 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from simharness.simulator.scenario.faults.network import RelayBuffer
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect, PeerSlow
 from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, PeerSlow, RelayBuffer
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.stateful.seeded_examples import DrawnExample
 from simharness.support.units import NS_PER_MS

@@ -16,22 +16,18 @@ from typing import Any, Final, NamedTuple, TypeVar
 import msgspec
 
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.links import LinkPolicy, LinkRef
-from simharness.simulator.scenario.mutations import (
+from simharness.simulator.scenario.faults.network import DuplicateBurst, Heal, LatencySpike, LossBurst, Partition
+from simharness.simulator.scenario.faults.peers import (
     ClockDrift,
     ClockOffset,
-    DuplicateBurst,
-    Heal,
-    LatencySpike,
-    LossBurst,
-    Mutation,
-    Partition,
     PeerKill,
     PeerPause,
     PeerResurrect,
     PeerSlow,
     ProcessSignal,
 )
+from simharness.simulator.scenario.links import LinkPolicy, LinkRef
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import NS_PER_MS
 from simharness.systems.training.assertions import TrainProgress

@@ -18,8 +18,8 @@ from typing import Final
 
 from simharness.search.shrink.passes import faults_with_ends
 from simharness.simulator.plugins.registry import Kinds
-from simharness.simulator.scenario.mutations import mutation_of
 from simharness.simulator.scenario.scenario import faults_of
+from simharness.simulator.scenario.triggers import mutation_of
 from simharness.simulator.scenario_files.loader import load
 from tests.benchmarks.recall import cpu_clock
 

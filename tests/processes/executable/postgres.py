@@ -11,7 +11,9 @@ from pathlib import Path
 
 from properties.real.libraries.postgresql import postgres
 from simharness.processes.executable.command import find_program
-from simharness.simulator.scenario.mutations import DiskCrash, Mutation, PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.disks import DiskCrash
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation  # noqa: TC001  # its module is loaded anyway
 from tests.processes.executable.support import run
 from tests.processes.running import Ran, S
 

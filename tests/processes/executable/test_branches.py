@@ -18,7 +18,7 @@ from simharness.processes.shared.process_protocol import DisconnectedError
 from simharness.processes.tracer.abi.native import CALL_NUMBERS
 from simharness.processes.tracer.shared.client import TracerMessage
 from simharness.processes.tracer.shared.protocol import Reply, Turn
-from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from simharness.support.errors import EngineAbort, OutsideError
 from tests.documents import ROOT
 from tests.processes.executable.support import python, run, shell

@@ -7,11 +7,12 @@ from typing import Any
 
 import pytest
 
+from simharness.processes.faults.delays import Stall
 from simharness.processes.tracer import clock_page, vdso
 from simharness.processes.tracer.abi.native import IS_ARM
 from simharness.processes.tracer.scheduler import CALL_NS, SLICE_CALLS
 from simharness.processes.tracer.symbols import functions_of
-from simharness.simulator.scenario.mutations import ClockOffset, Stall
+from simharness.simulator.scenario.faults.peers import ClockOffset
 from tests.documents import ROOT
 from tests.processes.executable.support import needs, run
 from tests.processes.executable.test_branches import branched

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from simharness.processes.executable.tracer_process import tracer
-from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from simharness.support.errors import EngineAbort
 from tests.documents import ROOT
 from tests.processes.executable.support import python, run, shell

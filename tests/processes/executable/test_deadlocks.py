@@ -4,7 +4,7 @@ from textwrap import dedent
 
 import pytest
 
-from simharness.simulator.scenario.mutations import ProcessSignal
+from simharness.simulator.scenario.faults.peers import ProcessSignal
 from tests.processes.executable.support import needs, python, run
 from tests.processes.running import S
 

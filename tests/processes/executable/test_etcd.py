@@ -8,7 +8,9 @@ import pytest
 import simharness as sim
 from properties.real.libraries.etcd import MEMBERS, member
 from properties.real.libraries.servers import client
-from simharness.simulator.scenario.mutations import Heal, Mutation, Partition, PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.network import Heal, Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation
 from tests.cli.support import run_process
 from tests.processes.executable.support import needs, scenario_of
 from tests.processes.running import S

@@ -9,7 +9,7 @@ import pytest
 from simharness.processes.executable.command import image_of, objection_to_copy
 from simharness.processes.tracer.abi.native import CALL_NUMBERS
 from simharness.processes.tracer.shared.peer_disk import PeerDisk
-from simharness.simulator.scenario.mutations import DiskCrash
+from simharness.simulator.scenario.faults.disks import DiskCrash
 from tests.processes.executable.support import python, run, shell
 from tests.processes.running import S
 

@@ -6,7 +6,8 @@ from functools import cache
 import pytest
 
 from properties.real.libraries.postgresql import postgres
-from simharness.simulator.scenario.mutations import DiskFull, PeerResurrect
+from simharness.simulator.scenario.faults.disks import DiskFull
+from simharness.simulator.scenario.faults.peers import PeerResurrect
 from tests.processes.executable.postgres import installed, real_directory, run_real, run_with_power_cuts
 from tests.processes.executable.support import needs, run, shell
 from tests.processes.running import S

@@ -11,9 +11,10 @@ import pytest
 from simharness.processes.executable import python_command
 from simharness.processes.executable.command import find_program
 from simharness.processes.executable.python_command import SharedImports
+from simharness.processes.faults.delays import Stall
 from simharness.processes.tracer.shared.protocol import PythonStart
 from simharness.processes.tracer.shared.unshared_imports import MANY_MODULES
-from simharness.simulator.scenario.mutations import PeerKill, Stall
+from simharness.simulator.scenario.faults.peers import PeerKill
 from simharness.support.run_context.process_snapshots import drop_snapshots, using_snapshots
 from tests.processes.executable.support import needs, python, run, shell
 from tests.processes.running import MS, S

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from simharness.processes.shared.sdk_output import SDK_VARIABLE
-from simharness.simulator.scenario.mutations import ProcessSignal
+from simharness.simulator.scenario.faults.peers import ProcessSignal
 from simharness.support.errors import InputError, OutsideError
 from tests.documents import block, play
 from tests.processes.executable.support import needs, python, run, shell

@@ -4,7 +4,7 @@ import socket
 
 import pytest
 
-from simharness.simulator.scenario.mutations import PeerKill
+from simharness.simulator.scenario.faults.peers import PeerKill
 from tests.processes.executable.support import needs, python, run, shell
 from tests.processes.running import S
 

@@ -16,18 +16,11 @@ from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.rng.streams import RedrawnRoot, Root
+from simharness.simulator.scenario.faults.network import LossBurst
+from simharness.simulator.scenario.faults.peers import PeerPause, Restart
 from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import (
-    OTHERS,
-    RECORDER,
-    SAME_KIND,
-    After,
-    LossBurst,
-    PeerPause,
-    Restart,
-    Triggered,
-)
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered
 from simharness.simulator.scenario_files.loader import load, loads
 from simharness.support.errors import InputError
 from simharness.support.units import NS_PER_MS, NS_PER_S

@@ -4,30 +4,16 @@ import pytest
 from msgspec.structs import replace
 
 from simharness.search.shrink.passes import faults_with_ends, removable, with_mutations, without
+from simharness.simulator.scenario.faults.network import Heal, OneWayCut, Partition
+from simharness.simulator.scenario.faults.peers import ClockDrift, ClockOffset, PeerKill, PeerResurrect, ProcessSignal
+from simharness.simulator.scenario.faults.relays import RelayBoot, RelayCapacityChange, RelayKill
 from simharness.simulator.scenario.links import RelayDecl
-from simharness.simulator.scenario.mutations import (
-    RECORDER,
-    SAME_KIND,
-    After,
-    ClockDrift,
-    ClockOffset,
-    Heal,
-    LastingFault,
-    Mutation,
-    OneWayCut,
-    Partition,
-    PeerKill,
-    PeerResurrect,
-    ProcessSignal,
-    RelayBoot,
-    RelayCapacityChange,
-    RelayKill,
-    Triggered,
-    kinds_in,
-)
+from simharness.simulator.scenario.mutations import LastingFault, Mutation
 from simharness.simulator.scenario.scenario import faults_of
+from simharness.simulator.scenario.triggers import RECORDER, SAME_KIND, After, Triggered
 from simharness.systems.swim.assertions.convergence import PeerDetectedDeadWithin
 from tests.benchmarks.meshes import echo_text, loaded
+from tests.faults import kinds_in
 from tests.simulator.engine import scripted
 
 RELAY = RelayDecl(id="R", ingress_capacity_bps=1_000, egress_capacity_bps_per_link=1_000, queue_depth_bytes=500)

@@ -5,7 +5,8 @@ from msgspec.structs import replace
 
 from simharness.search.shrink.shrinker import Shrinker
 from simharness.simulator.plugins.registry import Kinds
-from simharness.simulator.scenario.mutations import RECORDER, After, Restart, Triggered
+from simharness.simulator.scenario.faults.peers import Restart
+from simharness.simulator.scenario.triggers import RECORDER, After, Triggered
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from tests.processes.running import MS, scenario_of

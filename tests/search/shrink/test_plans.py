@@ -19,22 +19,19 @@ from simharness.services.faults.planned_example import PlannedExample
 from simharness.simulator.checks.named_check import with_parameters
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.checks import CheckResult, Trace, check
-from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import (
-    After,
-    Heal,
-    Mutation,
-    Partition,
+from simharness.simulator.scenario.faults.network import Heal, Partition, RelayBuffer
+from simharness.simulator.scenario.faults.peers import (
     PeerKill,
     PeerPause,
     PeerResurrect,
     ProcessExit,
     ProcessSignal,
-    RelayBuffer,
     Restart,
-    Triggered,
 )
+from simharness.simulator.scenario.links import LinkRef
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario, faults_of
+from simharness.simulator.scenario.triggers import After, Triggered
 from simharness.support.units import NS_PER_MS as MS
 from simharness.support.units import NS_PER_S as S
 from tests.benchmarks.meshes import echo_text, loaded

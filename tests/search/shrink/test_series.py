@@ -4,7 +4,9 @@ from msgspec.structs import replace
 
 from simharness.search.shrink.passes import without_series, without_spare_ends, without_unused
 from simharness.simulator.run import engine_for
-from simharness.simulator.scenario.mutations import OTHERS, RECORDER, After, Heal, Partition, PeerPause, Triggered
+from simharness.simulator.scenario.faults.network import Heal, Partition
+from simharness.simulator.scenario.faults.peers import PeerPause
+from simharness.simulator.scenario.triggers import OTHERS, RECORDER, After, Triggered
 from tests.benchmarks.meshes import KINDS, Dropped, echo_text, loaded
 
 SECOND = 10**9

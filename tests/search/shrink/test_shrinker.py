@@ -22,19 +22,11 @@ from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.run import simulate
 from simharness.simulator.scenario.checks import CheckResult, Trace, check
+from simharness.simulator.scenario.faults.network import Heal, LossBurst, Partition
+from simharness.simulator.scenario.faults.peers import ClockDrift, ClockOffset, PeerKill, PeerPause
 from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import (
-    After,
-    ClockDrift,
-    ClockOffset,
-    Heal,
-    LossBurst,
-    Partition,
-    PeerKill,
-    PeerPause,
-    Triggered,
-)
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, ShrinkLimits, SnapshotDecl
+from simharness.simulator.scenario.triggers import After, Triggered
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.kind_config import resolve_config
 from simharness.simulator.scenario_files.loader import load, loads

@@ -10,7 +10,7 @@ from simharness.simulator.bundle.manifest import RunFacts
 from simharness.simulator.bundle.writer import BundleWriter
 from simharness.simulator.engine.execution import Termination
 from simharness.simulator.engine.records import EventRecord, MutationRecord, Record, SnapshotRecord
-from simharness.simulator.scenario.mutations import PeerKill
+from simharness.simulator.scenario.faults.peers import PeerKill
 from simharness.support.canonical_json import compact
 
 SCENARIO: Final = 'name = "hand-made"\n'

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from simharness.simulator.checks.bounds import MessageSizeBounded, RelayQueueDepthBounded
 from simharness.simulator.checks.counts import EventCount, EventRate
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.mutations import Heal, Partition
+from simharness.simulator.scenario.faults.network import Heal, Partition
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.systems.swim.assertions import (
     AllAliveAt,

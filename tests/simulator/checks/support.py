@@ -13,8 +13,10 @@ from simharness.simulator.checks.evaluation import StreamingEvaluator
 from simharness.simulator.engine.execution import Termination
 from simharness.simulator.engine.records import EventRecord, MutationRecord, Record, SnapshotRecord
 from simharness.simulator.scenario.assertions import Assertion, Outcome, Verdict
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.relays import RelayKill
 from simharness.simulator.scenario.links import LinkPolicy
-from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, RelayKill
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario
 from simharness.simulator.scenario_files.emit import emit
 from simharness.support.canonical_json import compact, parse

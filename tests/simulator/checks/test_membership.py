@@ -3,7 +3,7 @@
 import pytest
 
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.mutations import Heal, Partition
+from simharness.simulator.scenario.faults.network import Heal, Partition
 from simharness.systems.swim.assertions import (
     AllAliveAt,
     AllAliveThroughout,

@@ -14,7 +14,7 @@ from simharness.simulator.checks.evaluation import StreamingEvaluator
 from simharness.simulator.engine.execution import Termination
 from simharness.simulator.engine.records import Record, SnapshotRecord
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.mutations import Heal
+from simharness.simulator.scenario.faults.network import Heal
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.support.errors import EngineAbort
 from simharness.systems.swim.assertions import (

@@ -19,8 +19,10 @@ from simharness.simulator.hosts.host import (
 )
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.network.results import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice
+from simharness.simulator.scenario.faults.network import Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerSlow, WorkerExit
 from simharness.simulator.scenario.links import LinkPolicy
-from simharness.simulator.scenario.mutations import Mutation, Partition, PeerKill, PeerSlow, WorkerExit
+from simharness.simulator.scenario.mutations import Mutation  # noqa: TC001  # its module is loaded anyway
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario
 
 MS = 1_000_000

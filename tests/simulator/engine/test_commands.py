@@ -4,7 +4,7 @@ import pytest
 
 import simharness as sim
 from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.scenario.mutations import GiveCommand
+from simharness.simulator.scenario.faults.command import GiveCommand
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.errors import EngineAbort, ScenarioError

@@ -5,7 +5,9 @@ from typing import Any
 
 from simharness.simulator.engine.engine import Engine
 from simharness.simulator.hosts.host import Action, RecordEvent, Send, Wire
-from simharness.simulator.scenario.mutations import Mutation, Partition, PeerKill, PeerPause
+from simharness.simulator.scenario.faults.network import Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerPause
+from simharness.simulator.scenario.mutations import Mutation
 from tests.simulator.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, disks_of, heard, scenario
 
 LONG = bytes(range(40))

@@ -7,8 +7,9 @@ from simharness.simulator.engine.engine import Engine
 from simharness.simulator.hosts.host import Action, Halt, RecordEvent, ScheduleTimer, Send
 from simharness.simulator.network.link_network import LinkNetwork
 from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerPause, PeerResurrect
 from simharness.simulator.scenario.links import LinkOverrides
-from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerPause, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import MeshDecl
 from tests.simulator.engine.scripted import MS, Log, ScriptedKind, disks_of, heard, scenario
 

@@ -9,15 +9,9 @@ from simharness.simulator.disk.crash import CrashDisk
 from simharness.simulator.disk.interface import PAGE_BYTES, DiskFullError, SyncFailedError, append, write_atomically
 from simharness.simulator.engine.engine import Engine
 from simharness.simulator.hosts.host import Action, RecordEvent
-from simharness.simulator.scenario.mutations import (
-    DiskCorruption,
-    DiskCrash,
-    DiskFull,
-    DiskSyncFailure,
-    Mutation,
-    PeerKill,
-    PeerResurrect,
-)
+from simharness.simulator.scenario.faults.disks import DiskCorruption, DiskCrash, DiskFull, DiskSyncFailure
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.support.errors import EngineAbort
 from tests.simulator.engine.scripted import MS, ConstantNetwork, Log, ScriptedHost, ScriptedKind, scenario
 

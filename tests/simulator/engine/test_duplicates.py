@@ -6,7 +6,8 @@ from typing import Any
 from simharness.simulator.engine.engine import Engine
 from simharness.simulator.hosts.host import Action, Send
 from simharness.simulator.network.results import Arrive, Drop, InvalidatedDelivery, MutationEffect, Notice
-from simharness.simulator.scenario.mutations import Mutation, PeerKill
+from simharness.simulator.scenario.faults.peers import PeerKill
+from simharness.simulator.scenario.mutations import Mutation
 from tests.simulator.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, disks_of, heard, scenario
 
 

@@ -23,7 +23,8 @@ from simharness.simulator.hosts.host import (
 )
 from simharness.simulator.network.results import Notice
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.mutations import Heal, Partition, PeerKill, PeerResurrect, ProcessSignal, WorkerExit
+from simharness.simulator.scenario.faults.network import Heal, Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect, ProcessSignal, WorkerExit
 from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
 from simharness.support.errors import EngineAbort
 from tests.simulator.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, disks_of, heard, scenario

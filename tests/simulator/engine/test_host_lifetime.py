@@ -10,24 +10,23 @@ from simharness.simulator.hosts.host import (
     Action,
     Halt,
     HostContext,
-    ProcessExited,
     Received,
     RecordEvent,
     ScheduleTimer,
     Send,
-    TerminationRequested,
     TimerFired,
 )
-from simharness.simulator.scenario.mutations import (
+from simharness.simulator.scenario.faults.notices import ProcessExited, TerminationRequested
+from simharness.simulator.scenario.faults.peers import (
     ClockDrift,
     ClockOffset,
-    Mutation,
     PeerKill,
     PeerPause,
     PeerResurrect,
     ProcessExit,
     ProcessSignal,
 )
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.support.errors import EngineAbort
 from tests.simulator.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, disks_of, scenario
 

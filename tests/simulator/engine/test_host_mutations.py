@@ -12,17 +12,17 @@ from simharness.simulator.engine.engine import Engine
 from simharness.simulator.engine.records import MutationRecord, SnapshotRecord
 from simharness.simulator.hosts.host import Action, Halt, RecordEvent, ScheduleTimer, Send
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.mutations import (
+from simharness.simulator.scenario.faults.network import Partition
+from simharness.simulator.scenario.faults.peers import (
     ClockDrift,
     ClockOffset,
-    Mutation,
-    Partition,
     PeerKill,
     PeerPause,
     PeerResurrect,
     PeerSlow,
     WorkerExit,
 )
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
 from simharness.support.errors import EngineAbort
 from tests.simulator.engine.scripted import (

@@ -6,7 +6,7 @@ from simharness.simulator.engine.engine import Engine
 from simharness.simulator.hosts.host import ScheduleTimer, Send
 from simharness.simulator.hosts.idle_ticks import IdleTicks
 from simharness.simulator.network.link_network import LinkNetwork
-from simharness.simulator.scenario.mutations import ClockOffset, PeerKill, PeerPause, PeerResurrect
+from simharness.simulator.scenario.faults.peers import ClockOffset, PeerKill, PeerPause, PeerResurrect
 from simharness.simulator.scenario.scenario import MeshDecl
 from tests.simulator.engine.scripted import MS, Log, ScriptedKind, disks_of, scenario
 

@@ -7,7 +7,7 @@ import pytest
 
 from simharness.simulator.hosts.host import Action, HostMessage, Received, RecordEvent, ScheduleTimer, Send, TimerFired
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from tests.simulator.engine.scripted import MS, ConstantNetwork, Log, ScriptedKind, scenario
 from tests.simulator.engine.test_engine import run
 

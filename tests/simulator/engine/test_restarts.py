@@ -6,7 +6,9 @@ import pytest
 from simharness.simulator.engine.records import EventRecord, MutationRecord
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.run import MemorySink, engine_for
-from simharness.simulator.scenario.mutations import MessageDelay, MessageLoss, Mutation, OneWayCut, Restart
+from simharness.simulator.scenario.faults.network import MessageDelay, MessageLoss, OneWayCut
+from simharness.simulator.scenario.faults.peers import Restart
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario_files.loader import loads
 
 MS = 1_000_000

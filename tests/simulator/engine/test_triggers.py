@@ -8,20 +8,11 @@ import pytest
 from simharness.simulator.engine.engine import Engine
 from simharness.simulator.hosts.host import Action, RecordEvent
 from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario.faults.network import LossBurst, Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerPause
 from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import (
-    OTHERS,
-    RECORDER,
-    SAME_KIND,
-    After,
-    LossBurst,
-    Mutation,
-    Partition,
-    PeerKill,
-    PeerPause,
-    Triggered,
-    resolve_targets,
-)
+from simharness.simulator.scenario.mutations import Mutation
+from simharness.simulator.scenario.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered, resolve_targets
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.errors import ScenarioError

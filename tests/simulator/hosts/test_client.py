@@ -4,7 +4,9 @@ import pytest
 
 import simharness as sim
 from simharness.cli.commands.new_command import project_files
-from simharness.simulator.scenario.mutations import GiveCommand, MessageLoss, PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.faults.network import MessageLoss
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from tests.documents import block
 from tests.simulator.hosts.nodes import MS, context_of, run_of
 

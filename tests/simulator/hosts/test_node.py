@@ -5,7 +5,10 @@ import json
 import pytest
 
 import simharness as sim
-from simharness.simulator.scenario.mutations import DiskCrash, GiveCommand, MessageLoss, PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.faults.disks import DiskCrash
+from simharness.simulator.scenario.faults.network import MessageLoss
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from simharness.stateful.read_only import read_only
 from simharness.support.errors import InputError
 from tests.documents import block

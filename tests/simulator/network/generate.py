@@ -7,22 +7,18 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any, TypeVar
 
-from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
-from simharness.simulator.scenario.mutations import (
+from simharness.simulator.scenario.faults.network import (
     DuplicateBurst,
     Heal,
     LatencySpike,
     LossBurst,
-    Mutation,
     Partition,
-    PeerKill,
-    PeerResurrect,
-    RelayBoot,
     RelayBuffer,
-    RelayCapacityChange,
-    RelayKill,
-    RelayPeerConnDown,
 )
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.relays import RelayBoot, RelayCapacityChange, RelayKill, RelayPeerConnDown
+from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import LinkDecl, PeerDecl, Scenario
 
 PEERS = "abcd"

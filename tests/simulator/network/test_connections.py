@@ -4,7 +4,8 @@ import pytest
 
 from simharness.simulator.network.link_network import LinkNetwork
 from simharness.simulator.network.results import Dial, Drop
-from simharness.simulator.scenario.mutations import Heal, OneWayCut, Partition, RelayBoot, RelayKill
+from simharness.simulator.scenario.faults.network import Heal, OneWayCut, Partition
+from simharness.simulator.scenario.faults.relays import RelayBoot, RelayKill
 from tests.simulator.network.build import MS, S, arrive, link, relay, scenario
 
 DIALS = {"cold_dial_penalty_ns": 50 * MS, "dial_timeout_ns": 10 * S, "cache_invalidate_after_idle_ns": 30 * S}

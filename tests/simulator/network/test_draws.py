@@ -12,7 +12,8 @@ from msgspec.structs import replace
 from simharness.simulator.network.link_network import LinkNetwork
 from simharness.simulator.network.results import Arrive, Drop, SendOutcome
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.mutations import LossBurst, RelayBoot, RelayKill, RelayPeerConnDown
+from simharness.simulator.scenario.faults.network import LossBurst
+from simharness.simulator.scenario.faults.relays import RelayBoot, RelayKill, RelayPeerConnDown
 from simharness.simulator.scenario.scenario import LinkDecl, PeerDecl, Scenario
 from tests.simulator.network.build import arrive, link, refs, relay, scenario
 from tests.simulator.network.generate import DIRECT, RELAYED, play, policy, script

@@ -12,14 +12,9 @@ from msgspec.structs import astuple, replace
 from simharness.simulator.network.link_network import LinkNetwork
 from simharness.simulator.network.results import Arrive, Drop
 from simharness.simulator.rng.streams import Root, Stream
-from simharness.simulator.scenario.mutations import (
-    DuplicateBurst,
-    LatencySpike,
-    LossBurst,
-    Partition,
-    PeerKill,
-    RelayKill,
-)
+from simharness.simulator.scenario.faults.network import DuplicateBurst, LatencySpike, LossBurst, Partition
+from simharness.simulator.scenario.faults.peers import PeerKill
+from simharness.simulator.scenario.faults.relays import RelayKill
 from tests.simulator.network.build import arrive, brief, link, refs, relay, scenario
 from tests.simulator.network.generate import play, script, seeded
 from tests.simulator.network.generate import scenario as random_scenario

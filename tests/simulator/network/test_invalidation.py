@@ -10,18 +10,9 @@ from hypothesis import strategies as st
 from simharness.simulator.network.in_flight import Cuts, Inbox, InFlight
 from simharness.simulator.network.link_network import LinkNetwork
 from simharness.simulator.network.results import Drop, InvalidatedDelivery, MutationEffect
-from simharness.simulator.scenario.mutations import (
-    Heal,
-    LatencySpike,
-    Partition,
-    PeerKill,
-    PeerResurrect,
-    RelayBoot,
-    RelayCapacityChange,
-    RelayKill,
-    RelayPeerConnDown,
-    WorkerExit,
-)
+from simharness.simulator.scenario.faults.network import Heal, LatencySpike, Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect, WorkerExit
+from simharness.simulator.scenario.faults.relays import RelayBoot, RelayCapacityChange, RelayKill, RelayPeerConnDown
 from tests.simulator.network.build import arrive, brief, drop, link, refs, relay, scenario
 
 A_FROM_B = Partition(at_ns=0, peers_a=("a",), peers_b=("b",))

@@ -10,8 +10,8 @@ from msgspec.structs import astuple
 from simharness.simulator.network.link import Link
 from simharness.simulator.network.link_network import LinkNetwork
 from simharness.simulator.network.results import Arrive, Drop
+from simharness.simulator.scenario.faults.network import Heal, LossBurst, Partition
 from simharness.simulator.scenario.links import Delay, Occupancy
-from simharness.simulator.scenario.mutations import Heal, LossBurst, Partition
 from tests.simulator.network.build import MS, S, arrive, brief, drop, link, refs, scenario
 from tests.simulator.network.generate import DIRECT, play, script
 from tests.simulator.network.generate import scenario as random_scenario

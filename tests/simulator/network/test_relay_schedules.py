@@ -18,13 +18,8 @@ from simharness.simulator.hosts.kind import PeerFacts
 from simharness.simulator.network.link_network import LinkNetwork
 from simharness.simulator.network.results import Arrive, MutationEffect, SendOutcome
 from simharness.simulator.run import MemorySink
-from simharness.simulator.scenario.mutations import (
-    Mutation,
-    RelayBoot,
-    RelayCapacityChange,
-    RelayKill,
-    RelayPeerConnDown,
-)
+from simharness.simulator.scenario.faults.relays import RelayBoot, RelayCapacityChange, RelayKill, RelayPeerConnDown
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario
 from simharness.simulator.scenario_files.kind_config import resolve_config
 from simharness.systems.echo.kind import EchoKind

@@ -8,13 +8,8 @@ from hypothesis import strategies as st
 
 from simharness.simulator.network.link_network import LinkNetwork
 from simharness.simulator.network.results import Arrive, Drop, Notice
+from simharness.simulator.scenario.faults.relays import RelayBoot, RelayCapacityChange, RelayKill, RelayPeerConnDown
 from simharness.simulator.scenario.links import Delay
-from simharness.simulator.scenario.mutations import (
-    RelayBoot,
-    RelayCapacityChange,
-    RelayKill,
-    RelayPeerConnDown,
-)
 from simharness.simulator.scenario.scenario import Scenario
 from tests.simulator.network.build import MS, S, arrive, brief, drop, link, relay, scenario
 

@@ -11,8 +11,15 @@ from simharness.simulator.network.link import Link
 from simharness.simulator.network.link_network import LinkNetwork
 from simharness.simulator.network.results import Arrive, Drop, SendOutcome
 from simharness.simulator.rng.streams import Root
+from simharness.simulator.scenario.faults.network import (
+    BandwidthDrop,
+    Heal,
+    LatencySpike,
+    LossBurst,
+    Partition,
+    RelayBuffer,
+)
 from simharness.simulator.scenario.links import LinkPolicy
-from simharness.simulator.scenario.mutations import BandwidthDrop, Heal, LatencySpike, LossBurst, Partition, RelayBuffer
 from tests.simulator.network.build import MS, S, arrive, link, refs, relay, scenario
 
 WINDOWS = st.lists(st.tuples(st.integers(0, 8), st.integers(0, 12), st.integers(0, 4)), max_size=8)

@@ -4,22 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from simharness.simulator.scenario.checks import Event, Trace
+from simharness.simulator.scenario.faults.network import Heal, LossBurst, MessageDelay, Partition
+from simharness.simulator.scenario.faults.peers import ClockDrift, ClockOffset, PeerKill, PeerResurrect, Restart
+from simharness.simulator.scenario.faults.relays import RelayCapacityChange, RelayPeerConnDown
 from simharness.simulator.scenario.links import LinkPolicy, RelayDecl
-from simharness.simulator.scenario.mutations import (
-    ClockDrift,
-    ClockOffset,
-    Heal,
-    LossBurst,
-    MessageDelay,
-    Mutation,
-    Partition,
-    PeerKill,
-    PeerResurrect,
-    RelayCapacityChange,
-    RelayPeerConnDown,
-    Restart,
-    as_table,
-)
+from simharness.simulator.scenario.mutations import Mutation, as_table
 from simharness.simulator.scenario.scenario import Scenario
 
 S = 1_000_000_000

@@ -6,14 +6,13 @@ import pytest
 
 import simharness as sim
 from simharness.simulator.hosts.kind import describe_invalid_kind
-from simharness.simulator.scenario import mutations
-from simharness.simulator.scenario.mutations import MUTATION_TYPES, BaseMutation, HostFault, kinds_in
+from simharness.simulator.scenario.mutations import LOADED_CLASSES
+from tests.faults import MUTATION_TYPES
 
 
-def test_each_class_is_in_the_union_or_is_a_family() -> None:
-    classes = [cls for _, cls in inspect.getmembers(mutations, inspect.isclass) if issubclass(cls, BaseMutation)]
-    covered = {base for cls in MUTATION_TYPES for base in cls.__mro__}
-    assert [cls for cls in classes if cls not in covered] == []
+def test_each_class_of_ours_has_a_name_or_is_a_step() -> None:
+    classes = [cls for cls in LOADED_CLASSES.values() if cls.__module__.startswith("simharness.")]
+    assert [cls for cls in classes if cls.is_recorded and cls not in MUTATION_TYPES] == []
 
 
 def test_each_class_has_its_own_kind() -> None:
@@ -21,17 +20,13 @@ def test_each_class_has_its_own_kind() -> None:
 
 
 @pytest.mark.parametrize("cls", MUTATION_TYPES)
-def test_a_class_knows_its_targets_and_its_end(cls: type) -> None:
+def test_a_class_leaves_no_question_open(cls: type) -> None:
     assert [name for name, member in inspect.getmembers(cls) if getattr(member, "__isabstractmethod__", False)] == []
 
 
 @pytest.mark.parametrize("cls", MUTATION_TYPES)
 def test_a_class_is_public(cls: type) -> None:
     assert getattr(sim.fault, cls.__name__) is cls
-
-
-def test_a_family_stands_for_its_members() -> None:
-    assert kinds_in(sim.fault.DnsDelay, HostFault) == ("dns_delay", "stall", "dns_failure")
 
 
 def test_accepts_refuses_a_string() -> None:

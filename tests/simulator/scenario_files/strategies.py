@@ -5,18 +5,16 @@ from typing import Any, get_args
 import msgspec
 from hypothesis import strategies as st
 
+from simharness.processes.faults.delays import Stall
 from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.scenario.faults.command import to_toml_value
+from simharness.simulator.scenario.faults.peers import ClockOffset
+from simharness.simulator.scenario.faults.relays import RelayCapacityChange
 from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
-from simharness.simulator.scenario.mutations import (
-    MUTATION_TYPES,
-    ClockOffset,
-    PeerMutation,
-    RelayCapacityChange,
-    Stall,
-    to_toml_value,
-)
+from simharness.simulator.scenario.mutations import PeerMutation
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
 from simharness.support.units import PPM, U64_MAX
+from tests.faults import MUTATION_TYPES
 from tests.simulator.checks.registered import ASSERTION_TYPES
 from tests.simulator.scenario_files.oracle import mesh_pairs, one_route_each
 

@@ -3,9 +3,9 @@
 import pytest
 
 from simharness.simulator.plugins.registry import Kinds
-from simharness.simulator.scenario.mutations import MUTATION_TYPES
 from simharness.simulator.scenario_files.loader import loads
 from simharness.support.errors import ScenarioError
+from tests.faults import MUTATION_TYPES
 from tests.simulator.scenario_files.support import (
     ABC,
     BASE,

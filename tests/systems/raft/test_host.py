@@ -12,7 +12,7 @@ from simharness.simulator.hosts.host import HostContext, Wire
 from simharness.simulator.hosts.kind import PeerFacts
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.mutations import GiveCommand
+from simharness.simulator.scenario.faults.command import GiveCommand
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.simulator.scenario_files.kind_config import resolve_config
 from simharness.simulator.scenario_files.loader import loads

@@ -20,11 +20,11 @@ from simharness.simulator.hosts.host import (
     SendFailed,
     TimerFired,
     Wire,
-    WorkerExited,
 )
 from simharness.simulator.hosts.kind import PeerFacts
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.mutations import WorkerExit
+from simharness.simulator.scenario.faults.notices import WorkerExited
+from simharness.simulator.scenario.faults.peers import WorkerExit
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.simulator.scenario_files.kind_config import resolve_config
 from simharness.stateful.conformance import HostKindConformance

@@ -4,7 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.simulator.scenario.mutations import GiveCommand, Partition
+from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.faults.network import Partition
 from simharness.systems.swim.assertions.true_views import ViewsAreTrue
 from simharness.systems.swim.strategies import swim_cluster
 from simharness.systems.swim.stray_messages import STRAY_MESSAGES

@@ -13,7 +13,7 @@ from simharness.search.options import Options
 from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import Run, simulate
-from simharness.simulator.scenario.mutations import PeerKill
+from simharness.simulator.scenario.faults.peers import PeerKill
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.support.units import NS_PER_MS
 

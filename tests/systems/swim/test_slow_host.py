@@ -16,13 +16,13 @@ from simharness.simulator.hosts.host import (
     SlowedDown,
     TimerFired,
 )
-from simharness.simulator.scenario.mutations import kinds_in
 from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.host import FIRST_BACKLOG_TOKEN, SERVICE_NS, Backlog
 from simharness.systems.swim.ids import node_id
 from simharness.systems.swim.kind import KIND as SWIM
 from simharness.systems.swim.messages import Ping
 from simharness.systems.swim.stage.kind import KIND as STAGE
+from tests.faults import kinds_in
 from tests.systems.swim.stage.stage_runs import MS, TICK, Run, S, scenario, stage, start_ns, swim
 from tests.systems.swim.test_host import build
 

@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import Run, simulate
-from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, PeerSlow, ProcessSignal
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect, PeerSlow, ProcessSignal
+from simharness.simulator.scenario.mutations import Mutation  # noqa: TC001  # its module is loaded anyway
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.loader import loads
 from simharness.systems.training.admission import Admission

@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from simharness.processes.faults.delays import PROGRAM_STALLED, Stall
 from simharness.processes.guest import waiters
 from simharness.processes.guest.call_watch import running_listener
 from simharness.processes.guest.stall_gate import STALL_GATE
@@ -23,9 +24,7 @@ from simharness.processes.program.guest.scheduler import ThreadScheduler
 from simharness.processes.shared import frames
 from simharness.processes.shared.event_log import EventLog
 from simharness.processes.shared.frames import SourceLine
-from simharness.processes.shared.program_events import PROGRAM_STALLED
 from simharness.processes.shared.stall_faults import StallFaults
-from simharness.simulator.scenario.mutations import Stall
 
 
 class ProgramStalls(StallPoints):

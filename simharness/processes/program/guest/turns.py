@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, NoReturn
 
 import msgspec
 
+from simharness.processes.faults.delays import Stall
 from simharness.processes.guest import real
 from simharness.processes.net.stack import Stack
 from simharness.processes.program.guest.file_times import FILE_TIMES
@@ -33,7 +34,6 @@ from simharness.processes.shared.process_protocol import (
     TurnStart,
 )
 from simharness.processes.shared.sync_times import SyncTimes
-from simharness.simulator.scenario.mutations import Stall
 
 _decode_turn = msgspec.msgpack.Decoder(TurnStart).decode
 

@@ -24,7 +24,7 @@ from simharness.processes.shared.process_protocol import WALL_START_NS
 from simharness.processes.tracer.shared.protocol import HOME, DiskPowerCut, Image
 from simharness.processes.tracer.shared.sqlite_use import SqliteUse
 from simharness.simulator.disk.corruption import Damage
-from simharness.simulator.scenario.mutations import DiskCorruption
+from simharness.simulator.scenario.faults.disks import DiskCorruption
 
 INSTALLED_NS: Final = WALL_START_NS - 7_200 * 1_000_000_000
 """The simulated mtime of the files that are copied from the host. It is earlier than any `setup` step."""

@@ -18,7 +18,7 @@ from simharness.processes.shared.coverage_arc import Arc
 from simharness.processes.shared.debugger_protocol import DebuggerRequest
 from simharness.processes.shared.process_protocol import TurnEnd, TurnStart
 from simharness.processes.shared.table_changes import SqliteReply
-from simharness.simulator.scenario.mutations import DiskCorruption
+from simharness.simulator.scenario.faults.disks import DiskCorruption
 
 HOME: Final = "/peer"
 """The home directory of a peer, as its guests see it. By default it is also the working directory."""

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
+from simharness.processes.faults.delays import Stall
 from simharness.processes.report.program_report import failure_title
 from simharness.processes.shared.interactions import UNKNOWN_TABLE, RequestEffect, interaction_of
 from simharness.processes.shared.service_events import FAULTS_BEGAN, FAULTS_ENDED, INCONSISTENCY, TEST_PEER
@@ -38,7 +39,7 @@ from simharness.services.shared.service_table import ConsistencyTrial, TrialFaul
 from simharness.simulator.engine.call_trace import Request
 from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
 from simharness.simulator.scenario.checks import Event, Trace
-from simharness.simulator.scenario.mutations import PeerKill, ProcessExit, Stall
+from simharness.simulator.scenario.faults.peers import PeerKill, ProcessExit
 
 if TYPE_CHECKING:
     from simharness.services.consistency.findings.sql_parser import ParsedSql

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.simulator.scenario.mutations import PeerKill
+from simharness.simulator.scenario.faults.peers import PeerKill
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import InputError
 from simharness.support.units import NS_PER_S

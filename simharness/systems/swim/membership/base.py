@@ -10,7 +10,7 @@ import simharness as sim
 from simharness.extension import Assertion, AssertionTemplate, Facts
 from simharness.scenario import SnapshotDecl
 from simharness.search.faults.allowed import Faults, durations_up_to
-from simharness.search.faults.kinds import FAULTS
+from simharness.simulator.plugins.fault_classes import named_faults
 from simharness.systems.swim.assertions.cluster import Cluster
 from simharness.systems.swim.assertions.events import TRANSITION
 from simharness.systems.swim.membership.expectations import Expectations
@@ -111,7 +111,7 @@ class RuleProperty(MembershipProperty):
     A quiet phase follows the faults: time to recover, and one settle time in which the views are judged.
     """
 
-    faults = replace(_DEFAULT_FAULTS, kinds=tuple([kind for kind in FAULTS if kind in _KINDS_WITH_KILLS]))
+    faults = replace(_DEFAULT_FAULTS, kinds=tuple([kind for kind in named_faults() if kind in _KINDS_WITH_KILLS]))
     max_examples = 20
     _chosen_faults: ClassVar[Faults] = faults
     """The faults as the user has set them, before `_configure` adapts them to the member."""

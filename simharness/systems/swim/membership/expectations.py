@@ -40,7 +40,7 @@ from typing import Final, NamedTuple
 from simharness import Scenario, fault
 from simharness.extension import Assertion, Facts
 from simharness.simulator.scenario.fault_ends import ends, leaves_fault_active
-from simharness.simulator.scenario.mutations import Cut
+from simharness.simulator.scenario.faults.network import Cut
 from simharness.systems.swim.assertions import AllAliveAt, AllAliveThroughout, PeerDetectedDeadWithin
 from simharness.systems.swim.assertions.alive import NoneDeadThroughout
 from simharness.systems.swim.assertions.cluster import Cluster

@@ -14,7 +14,7 @@ import pytest
 
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.engine.records import EventRecord, MutationRecord, Record, SnapshotRecord
-from simharness.simulator.scenario.mutations import PeerKill, PeerResurrect
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from simharness.support.canonical_json import compact
 from simharness.support.errors import InputError
 from simharness.systems.swim.production_format import export as export_module

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.engine.records import EventRecord, MutationRecord, Record, SnapshotRecord
-from simharness.simulator.scenario.mutations import PeerKill
+from simharness.simulator.scenario.faults.peers import PeerKill
 from simharness.support.canonical_json import compact
 from simharness.systems.swim.production_format.open_run import open_bundle, open_capture
 from tests.simulator.bundle.support import VALUES

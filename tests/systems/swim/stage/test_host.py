@@ -6,18 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.simulator.hosts.host import (
-    Action,
-    Halt,
-    HostMessage,
-    Received,
-    RecordEvent,
-    SendFailed,
-    TimerFired,
-    WorkerExited,
-)
+from simharness.simulator.hosts.host import Action, Halt, HostMessage, Received, RecordEvent, SendFailed, TimerFired
 from simharness.simulator.plugins.registry import Kinds
-from simharness.simulator.scenario.mutations import WorkerExit
+from simharness.simulator.scenario.faults.notices import WorkerExited
+from simharness.simulator.scenario.faults.peers import WorkerExit
 from simharness.stateful.conformance import HostInput, HostKindConformance
 from simharness.support import canonical_json
 from simharness.support.errors import EngineAbort, ScenarioError

@@ -5,16 +5,8 @@ from typing import Any
 import pytest
 from hypothesis import strategies as st
 
-from simharness.simulator.hosts.host import (
-    Halt,
-    HostMessage,
-    Received,
-    RecordEvent,
-    Send,
-    SendFailed,
-    TimerFired,
-    WorkerExited,
-)
+from simharness.simulator.hosts.host import Halt, HostMessage, Received, RecordEvent, Send, SendFailed, TimerFired
+from simharness.simulator.scenario.faults.notices import WorkerExited
 from simharness.stateful.conformance import HostInput, HostKindConformance
 from simharness.support import canonical_json
 from simharness.systems.swim.ids import node_id

@@ -9,8 +9,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.scenario.faults.network import Heal, LatencySpike, LossBurst, Partition
+from simharness.simulator.scenario.faults.peers import ClockOffset, PeerPause
 from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import ClockOffset, Heal, LatencySpike, LossBurst, Partition, PeerPause
 from simharness.systems.training.assertions import TrainProgress, TrainUpdateMatchesReference
 from tests.systems.training.checkers.training_history import (
     HUB,

@@ -7,7 +7,9 @@ from typing import Any
 import pytest
 
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect
+from simharness.simulator.scenario.faults.network import Heal, Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerPause, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.systems.training import data as production
 from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.checkers.samples import TrainSampleAccountingChecker

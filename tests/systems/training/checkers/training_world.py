@@ -4,8 +4,10 @@ from typing import Any
 
 from simharness.simulator.checks.evaluation import StreamingEvaluator
 from simharness.simulator.scenario.assertions import Assertion, Verdict
+from simharness.simulator.scenario.faults.network import Heal, Partition
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerPause, PeerResurrect
 from simharness.simulator.scenario.links import LinkPolicy
-from simharness.simulator.scenario.mutations import Heal, Mutation, Partition, PeerKill, PeerPause, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import MeshDecl, PeerDecl, Scenario
 from simharness.systems.training.config import config_from
 from simharness.systems.training.kind import resolve

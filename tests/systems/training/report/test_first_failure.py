@@ -12,7 +12,7 @@ from simharness.simulator.checks.evaluation import Evaluation
 from simharness.simulator.engine.records import EventRecord, MutationRecord
 from simharness.simulator.run import Run, simulate
 from simharness.simulator.scenario.assertions import Verdict
-from simharness.simulator.scenario.mutations import ClockOffset
+from simharness.simulator.scenario.faults.peers import ClockOffset
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.canonical_json import parse
 from simharness.support.errors import EngineAbort

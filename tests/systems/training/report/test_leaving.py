@@ -8,8 +8,10 @@ import pytest
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.run import Run, simulate
 from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.faults.network import LossBurst
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect, ProcessSignal
 from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import LossBurst, Mutation, PeerKill, PeerResurrect, ProcessSignal
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.support.units import NS_PER_MS
 from simharness.systems.training.assertions import TrainProgress
 from simharness.systems.training.strategies import SIX_INVARIANTS, training_job

@@ -9,9 +9,10 @@ from typing import Any, Final
 
 from simharness.live.channel import SetupCommand, StartCommand
 from simharness.live.peer import PeerProcess, peer_declaration
-from simharness.simulator.hosts.host import ScheduleTimer, WorkerExited
+from simharness.simulator.hosts.host import ScheduleTimer
 from simharness.simulator.hosts.kind import Kind
-from simharness.simulator.scenario.mutations import WorkerExit
+from simharness.simulator.scenario.faults.notices import WorkerExited
+from simharness.simulator.scenario.faults.peers import WorkerExit
 from simharness.systems.swim.stage.host import EXIT
 
 _SCRIPT: Final = Path(__file__).with_name("worker.py")

@@ -21,56 +21,46 @@ outage. Otherwise, `unknown_class` may name an exception class that the user cou
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any, Final, assert_never
+from typing import Any, Final
 
+from simharness.processes.faults.delays import SlowDisk, Stall
+from simharness.processes.faults.sockets import ConnectionDrop, ConnectionReset, DnsDelay, DnsFailure
 from simharness.processes.shared.program_events import IS_VIOLATION, Excuse, Symptom, is_excusable
 from simharness.processes.shared.service_events import TEST_PEER
-from simharness.services.faults.long_faults import short_shutdown_end_ns
 from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED
 from simharness.simulator.scenario.fault_ends import ends
-from simharness.simulator.scenario.mutations import (
+from simharness.simulator.scenario.faults.custom import CustomFault
+from simharness.simulator.scenario.faults.disks import DiskCorruption, DiskCrash, DiskFull, DiskSyncFailure
+from simharness.simulator.scenario.faults.network import (
     BandwidthDrop,
-    ClockDrift,
-    ClockOffset,
-    ConnectionDrop,
-    ConnectionReset,
-    DiskCorruption,
-    DiskCrash,
-    DiskFull,
-    DiskSyncFailure,
-    DnsDelay,
-    DnsFailure,
     DuplicateBurst,
-    GiveCommand,
-    Heal,
     LatencySpike,
     LossBurst,
     MessageDelay,
     MessageLoss,
-    Mutation,
     OneWayCut,
     Partition,
+    RelayBuffer,
+)
+from simharness.simulator.scenario.faults.peers import (
+    ClockDrift,
+    ClockOffset,
     PeerKill,
     PeerPause,
-    PeerResurrect,
     PeerSlow,
     ProcessExit,
     ProcessSignal,
-    RelayBoot,
-    RelayBuffer,
-    RelayCapacityChange,
-    RelayKill,
-    RelayPeerConnDown,
     Restart,
-    SlowDisk,
-    Stall,
     WorkerExit,
     kills_child,
-    kind_of,
 )
+from simharness.simulator.scenario.faults.relays import RelayCapacityChange, RelayKill, RelayPeerConnDown
+from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import NS_PER_S
 
+MAX_SHORT_NS: Final = 10 * NS_PER_S
+"""The longest fault that the usual timeouts of a service test allow for."""
 _RECOVERY_NS: Final = 30 * NS_PER_S
 """The usual timeout of pools and clients. A call that began during an outage can fail this much later."""
 _CRASHES: Final = (PeerKill, ProcessExit, Restart, DiskCrash, DiskCorruption)
@@ -169,6 +159,14 @@ class Outages:
         return now_ns <= self.backoff_ends_ns.get(fault, end_ns) + _RECOVERY_NS
 
 
+def short_shutdown_end_ns(fault: ProcessSignal) -> int:
+    """Return the time at which an unfinished shutdown becomes a long fault.
+
+    From then on its actual length counts, rather than its grace period, which may be hours.
+    """
+    return fault.at_ns + min(fault.grace_ns or MAX_SHORT_NS, MAX_SHORT_NS)
+
+
 def _reaches(fault: Mutation, peers: Sequence[str]) -> bool:
     """Return whether a fault hits one of these peers. A fault that names no peer hits the whole network."""
     return not fault.peers_hit() or any(target in peers for target in fault.peers_hit())
@@ -191,8 +189,7 @@ def as_lost_worker(failure: Mapping[str, Any]) -> dict[str, Any]:
 def _symptoms_of(fault: Mutation) -> tuple[Symptom, ...]:
     """Return the failures that a fault can cause in a correct service.
 
-    Every kind is listed explicitly, so that a new kind fails the type check instead of silently
-    excusing errors.
+    Every kind is listed explicitly, so that a new kind does not silently excuse errors.
     """
     match fault:
         case DiskFull() | DiskSyncFailure():  # the service may also crash, and then its clients lose their connections
@@ -209,7 +206,7 @@ def _symptoms_of(fault: Mutation) -> tuple[Symptom, ...]:
             | RelayKill() | RelayBuffer() | RelayCapacityChange() | RelayPeerConnDown()
         ):  # fmt: skip
             return (Symptom.OUTAGE_ERROR, Symptom.EXIT_STATUS)
-        case Heal() | PeerResurrect() | RelayBoot() | GiveCommand():  # these are not faults
-            return ()
+        case CustomFault():
+            return tuple(map(Symptom, getattr(fault, "symptoms", ())))
         case _:
-            assert_never(fault)
+            return ()

@@ -1,0 +1,79 @@
+"""Apply the user's own faults in the test peer; see `ServiceFault`.
+
+The orchestrator sends each fault of the scenario as one UDP datagram, when it is due. A thread applies them in that order.
+"""
+
+import json
+import socket
+import sys
+import threading
+from typing import Final
+
+import msgspec
+
+from simharness.processes.guest.unmocked import sleep
+from simharness.services.guest.peer_channel import call, record
+from simharness.services.guest.rejections import raise_first, refuse_check
+from simharness.services.shared.service_fault import ServiceFault
+from simharness.services.shared.world_requests import CountSentFaults, FaultName, NameFault
+from simharness.simulator.scenario.faults.custom import FAULT_APPLIED
+
+_POLL_SECONDS: Final = 0.1
+
+
+class OwnFaults:
+    """The user's faults of one run. Call `kind_of` for each class before any of its faults is due.
+
+    Args:
+        world: The argument of `apply`.
+    """
+
+    def __init__(self, world: object) -> None:
+        self._world = world
+        self._classes: dict[str, type[ServiceFault]] = {}
+        """The classes by their kind in the engine's process."""
+        self._port = 0
+        """The port of the thread, once it runs."""
+        self._finished_count = 0
+        self._errors: list[BaseException] = []
+
+    def kind_of(self, cls: type[ServiceFault]) -> str:
+        """Return the name of a class in the scenario. It can differ from `cls.kind`, which depends on the working directory."""
+        if not self._port:
+            self._start_thread()
+        file = getattr(sys.modules.get(cls.__module__), "__file__", None)
+        name: FaultName = call(NameFault(cls.__module__, cls.__qualname__, file, self._port), FaultName)
+        if name.mistake:
+            refuse_check(cls.__qualname__, name.mistake)
+        self._classes[name.kind] = cls
+        return name.kind
+
+    def _start_thread(self) -> None:
+        inbox = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        inbox.settimeout(None)  # the test may have set a default
+        inbox.bind(("", 0))
+        self._port = inbox.getsockname()[1]
+        threading.Thread(target=self._serve, args=(inbox,), name="faults", daemon=True).start()
+
+    def _serve(self, inbox: socket.socket) -> None:
+        while True:
+            table = json.loads(inbox.recv(65_536))
+            kind = table["kind"]
+            cls = self._classes[kind]
+            try:
+                if not self._errors:  # a failed fault may have left the system broken
+                    self.apply(msgspec.convert(table | {"kind": cls.kind}, cls), kind)
+            except BaseException as error:  # noqa: BLE001  # `wait` raises it again
+                self._errors.append(error)
+            self._finished_count += 1
+
+    def apply(self, fault: ServiceFault, kind: str) -> None:
+        """Apply a fault in the calling thread."""
+        if fault.apply(self._world) is not False:
+            record(FAULT_APPLIED, fault=kind, peer=fault.peer)
+
+    def wait(self) -> None:
+        """Wait until the thread has applied all faults that are due, and raise the exception of any that failed."""
+        while self._port and self._finished_count < call(CountSentFaults(), int):
+            sleep(_POLL_SECONDS)
+        raise_first(self._errors)

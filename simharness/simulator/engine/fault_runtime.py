@@ -1,0 +1,206 @@
+"""The part of the engine that applies mutations (§4.5).
+
+`_mutate` records a mutation, lets the network apply its part, and then calls the mutation's `take_effect`.
+The public methods are the `Controls` from which a fault class builds that effect. Each acts at the current time.
+"""
+
+from heapq import heappush
+from typing import Any
+
+from simharness.simulator.disk.faults import DiskFaults
+from simharness.simulator.disk.interface import CrashableDisk
+from simharness.simulator.engine.host_runtime import HostRuntime
+from simharness.simulator.engine.peer_state import PeerState
+from simharness.simulator.engine.queue import UNDECLARED, WAKE, Tick, deliveries, envelope_entry, start_entry
+from simharness.simulator.engine.records import MutationRecord
+from simharness.simulator.hosts.host import Command, HostMessage
+from simharness.simulator.network.results import NO_MESSAGE_ID
+from simharness.simulator.scenario.faults.command import from_toml_value
+from simharness.simulator.scenario.faults.peers import ClockOffset, PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation, PeerMutation
+from simharness.support.errors import ArgumentError
+from simharness.support.safe_repr import describe_exception, shown
+
+
+class FaultRuntime(HostRuntime):
+    """Applies the mutations of one run."""
+
+    _mutation_index = UNDECLARED
+    """The index of the mutation that is taking effect. It becomes the id of a command."""
+
+    def _mutate(self, mutation: Mutation, index: int) -> None:
+        """Record a mutation and apply it.
+
+        Its effects are recorded in a fixed order: dropped messages, network notices, and then
+        whatever the host does. `index` is the position in `declared_mutations`, or `UNDECLARED`.
+        """
+        if not mutation.is_recorded:
+            mutation.take_effect(self)
+            return
+        peer = self._peers[mutation.peer] if isinstance(mutation, PeerMutation) else None
+        if peer is not None:
+            self._validate_mutation(mutation, index, peer)
+            if peer.is_kept_off and isinstance(mutation, PeerResurrect):
+                return  # write no record, because reports would show it as a restart
+        self._write(MutationRecord(self._now_ns, self._record_count, index, mutation))
+        if isinstance(mutation, PeerKill) and peer is not None:
+            if peer.dead:
+                return  # a second kill of a dead peer changes nothing
+            for delivery in deliveries(peer.held):
+                self._drop_on_delivery(delivery.source, peer.id, "host_killed", delivery.sent_at_ns)
+        for step in self._checked_steps(mutation):
+            self.apply_later(step)
+        self._apply_to_network(mutation)
+        self._mutation_index = index
+        mutation.take_effect(self)
+
+    def _validate_mutation(self, mutation: Mutation, index: int, peer: PeerState) -> None:
+        """Abort if the peer does not accept the mutation, or if a clock would show a time before 0.
+
+        The scenario loader checks both, but not all mutations pass through it.
+        """
+        if not mutation.is_accepted_by(peer.kind):
+            detail = f"mutation {index} aims a {mutation.kind} at a peer of kind {peer.tag!r}"
+            self._abort(f"{type(mutation).__name__}OnWrongKind", detail, peer)
+        if isinstance(mutation, ClockOffset) and self._now_ns + mutation.offset_ns < 0:
+            self._abort("clock-before-zero", f"mutation {index} sets a clock to before 0", peer)
+
+    def _checked_steps(self, mutation: Mutation) -> list[Mutation]:
+        """Return the steps of a mutation. A user may have written them, and a late step could fail correct code."""
+        where = f"{type(mutation).__name__}.steps"
+        try:
+            steps: list[Any] = list(mutation.steps())
+        except Exception as error:
+            raise ArgumentError(where, f"raised {describe_exception(error)}") from error
+        for step in steps:
+            if not isinstance(step, Mutation) or not all(peer in self._peers for peer in step.peers_hit()):
+                raise ArgumentError(where, f"{shown(step)} is not a fault of this scenario's peers")
+            if step.at_ns < mutation.at_ns or step.over_ns() > mutation.over_ns():
+                rule = f"{shown(step)} must begin at `self.at_ns` or later, and be over within `self.duration_ns`"
+                raise ArgumentError(where, rule)
+        return steps
+
+    def _apply_to_network(self, mutation: Mutation) -> None:
+        effect = self._network.apply_mutation(mutation, self._now_ns)
+        for lost in effect.invalidated:
+            self._lost_messages.add(lost.message_id)
+            self._drop_on_delivery(lost.source, lost.target, lost.reason, lost.sent_at_ns)
+        self._lost_at_relay.update(effect.killed_messages)
+        if effect.relay_emptied is not None:
+            self._relay_bytes[effect.relay_emptied] = 0
+        self._schedule_notices(effect.notices, NO_MESSAGE_ID)
+
+    def _record_last_events(self, peer: PeerState, *, is_killed: bool) -> None:
+        """Let a host record its final events before it is killed or the run ends."""
+        if not peer.dead and hasattr(peer.bare_host, "last_events"):
+            self._current_peer = peer
+            host: Any = peer.host
+            self._perform(peer, host.last_events(self._now_ns, is_killed=is_killed))
+
+    # --- the controls ----------------------------------------------------------------------------------------------
+
+    def apply_now(self, mutation: Mutation) -> None:
+        """Record and apply a mutation that the scenario does not declare, before anything else happens."""
+        self._mutate(mutation, UNDECLARED)
+
+    def notify(self, peer_id: str, notice: HostMessage) -> None:
+        """Pass a notice to a host's `recv`. It waits while the peer is paused, and is lost if the peer is down."""
+        peer = self._peers[peer_id]
+        self._deliver_envelope(peer, notice, envelope_entry(peer, notice, self._now_ns))
+
+    def leave_for_host(self, peer_id: str, fault: Mutation) -> None:
+        """Add a fault to `HostContext.faults`, where this host and all later ones can read it."""
+        self._peers[peer_id].host_faults.append(fault)
+
+    def record(self, peer_id: str, event: dict[str, Any]) -> None:
+        """Record an event of the engine about a peer."""
+        self._record_engine_event(peer_id, event)
+
+    def power_off(self, peer_id: str, *, keeps_names: bool) -> None:
+        """Cut the power of a peer that is not dead."""
+        peer = self._peers[peer_id]
+        self._record_last_events(peer, is_killed=True)
+        self._current_peer = peer
+        peer.kill(keeps_names=keeps_names)
+
+    def power_on(self, peer_id: str, *, preserve_state: bool) -> None:
+        """Restart a dead or halted peer, and begin a new chain of ticks."""
+        peer = self._peers[peer_id]
+        if peer.dead or peer.halted:
+            self._current_peer = peer
+            rebuilt = peer.resurrect(self._now_ns, preserve_state=preserve_state)
+            if peer.ticked:
+                heappush(self._heap, Tick(self._now_ns + peer.period_ns, self._next_sequence(), peer).entry())
+            if rebuilt and peer.starts:
+                peer.held.insert(0, start_entry(peer, self._now_ns))
+            self._wake(peer)
+        else:
+            # Like a service manager, let a graceful shutdown finish first. A healthy peer is left alone.
+            peer.restarts_at_halt = peer.ended
+
+    def end_process(self, peer_id: str, notice: HostMessage) -> None:
+        """Tell a host that its process has died or must stop."""
+        peer = self._peers[peer_id]
+        if not peer.dead:
+            peer.ended = True
+        self.notify(peer_id, notice)
+
+    def instance_of(self, peer_id: str) -> int:
+        """Return how often a peer's host has been rebuilt."""
+        return self._peers[peer_id].instance
+
+    def has_halted(self, peer_id: str) -> bool:
+        """Tell whether a peer's host has stopped itself."""
+        return self._peers[peer_id].halted
+
+    def pause(self, peer_id: str, duration_ns: int, *, last_sender_first: bool) -> None:
+        """Pause a running peer. This never shortens a pause."""
+        peer = self._peers[peer_id]
+        until_ns = self._now_ns + duration_ns
+        is_running = not (peer.dead or peer.recv_halted)
+        if is_running and until_ns > max(self._now_ns, peer.paused_until_ns):
+            self._pause(peer, until_ns, last_sender_first=last_sender_first)
+
+    def slow_down(self, peer_id: str, duration_ns: int, factor_x100: int) -> None:
+        """Slow a peer down, and notify its host now and at the end."""
+        peer = self._peers[peer_id]
+        until_ns = self._now_ns + duration_ns
+        peer.slow(until_ns, factor_x100)
+        self._notify_slowdown(peer)
+        heappush(self._heap, (until_ns, next(self._wake_seq), WAKE, peer))
+
+    def set_clock_offset(self, peer_id: str, offset_ns: int) -> None:
+        """Set a peer's wall clock."""
+        peer = self._peers[peer_id]
+        peer.set_clock(peer.clock.with_offset(self._now_ns, offset_ns))
+
+    def set_clock_drift(self, peer_id: str, drift_ppm: int) -> None:
+        """Set the rate of a peer's wall clock."""
+        peer = self._peers[peer_id]
+        peer.set_clock(peer.clock.with_drift(self._now_ns, drift_ppm))
+
+    def disk_of(self, peer_id: str) -> CrashableDisk | None:
+        """Return the disk with a peer's files. An external host keeps its files elsewhere, so it has none."""
+        peer = self._peers[peer_id]
+        return None if peer.kind.is_external else peer.disk
+
+    def disk_faults_of(self, peer_id: str) -> DiskFaults:
+        """Return a peer's `DiskFaults`, hooking them into its disk on first use."""
+        peer = self._peers[peer_id]
+        if peer.disk_faults is None:
+
+            def report(change: str, reason: str) -> None:
+                self.record(peer_id, {"kind": "DiskFault", "change": change, "reason": reason})
+
+            peer.disk_faults = DiskFaults(lambda: self._now_ns, report)
+            peer.disk.before_change = peer.disk_faults.before_change
+        return peer.disk_faults
+
+    def give_command(self, peer_id: str, call: str, key: Any, argument: Any) -> None:
+        """Record and deliver a command. A peer that is down loses the command, whose outcome stays unknown."""
+        command_id = self._mutation_index
+        self._peer_by_command[command_id] = peer_id
+        fields = {"call": call, "key": from_toml_value(key), "argument": from_toml_value(argument)}
+        self._record_operation(self._peers[peer_id], command_id, "invoke", fields)
+        # The host gets its own copies of the values, so that it cannot change the record.
+        self.notify(peer_id, Command(command_id, call, from_toml_value(key), from_toml_value(argument)))
