@@ -107,7 +107,7 @@ def _fault_rule(kind: str) -> Any:
     def inject(self: "SimulationMachine", fault: Mutation, lasts_ms: int = 0) -> None:
         self.inject(fault, lasts_ms)
 
-    inject.__name__ = kind
+    inject.__name__ = re.sub(r"\W", "_", kind)  # Hypothesis needs an identifier
     inject.__doc__ = f"Inject a `{kind}` now (§5.5)."
     fault = _from_machine(
         lambda machine: faults_of_kind(kind, machine.faults, machine.run.fault_state, machine.run.now_ns)

@@ -11,7 +11,6 @@ milliseconds in which the program ran. `WorkSchedule` chooses which of those ins
 from collections.abc import Sequence
 from typing import Final, Protocol, cast
 
-from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from simharness.processes.faults.delays import SlowDisk, Stall
@@ -34,14 +33,14 @@ from simharness.support.units import NS_PER_MS, NS_PER_S
 
 _KINDS: Final = (PeerPause.kind, PeerSlow.kind, Restart.kind)
 """The faults that expire, and so can miss an idle program. Stalls and disk faults wait until it runs."""
-_WHILE_WORKING: Final = st.sampled_from((False, True, True))
+_WHILE_WORKING: Final = (False, True, True)
 """A third of a single program's examples keep random times, to cover lasting faults and idle phases."""
 _FROM_START: Final = (Stall, DnsFailure, DnsDelay, DiskCrash, DiskFull, DiskSyncFailure, SlowDisk, DiskCorruption)
 """The faults that can cover the start of a program, in the order in which they are drawn."""
 _MAX_FAULTS: Final = 3
 _RANGE_COUNT: Final = 14
-_HAS_FAULT: Final = st.sampled_from((False, False, True))
-_OFFSETS: Final = st.sampled_from(range(POOL))
+_HAS_FAULT: Final = (False, False, True)
+_OFFSETS: Final = range(POOL)
 """The position of a fault within its range, in units of `1 / POOL` of the range."""
 _MAX_EXTRA_NS: Final = 120 * NS_PER_S
 """Twice the longest usual timeout."""
@@ -75,7 +74,7 @@ class ProgramTiming(FaultTiming):
         # A property that names trigger events has already chosen the moments for its faults.
         if is_one_program and may_skip_rules and not allowed.from_ms and not allowed.events:
             kinds = [kind for kind in allowed.kinds if kind in _KINDS]
-            if len(kinds) > 0 and draws(_WHILE_WORKING):
+            if kinds and draws.pick(_WHILE_WORKING):
                 self._kinds_while_working = kinds
 
     def start(self, draws: Draws, run: Simulation, injector: FaultInjector, last_ns: int) -> FaultInjector:
@@ -102,7 +101,7 @@ class ProgramTiming(FaultTiming):
         # `WhileWorkingInjector` never injects these kinds, so this is their only chance.
         is_certain = bool(self._kinds_while_working)
         chances = (False, True, True) if cls is Stall else (False, True)
-        if not is_certain and not draws(st.sampled_from(chances)):
+        if not is_certain and not draws.pick(chances):
             return []
         draw = FaultDraw(draws, self._allowed, start)
         if cls is not Stall:
@@ -131,9 +130,9 @@ class WorkSchedule:
     """
 
     def __init__(self, draws: Draws) -> None:
-        starts = [1 << power for power in range(_RANGE_COUNT) if draws(_HAS_FAULT)][:_MAX_FAULTS]
+        starts = [1 << power for power in range(_RANGE_COUNT) if draws.pick(_HAS_FAULT)][:_MAX_FAULTS]
         self._instants = 0
-        self._fault_instants = [start + start * draws(_OFFSETS) // POOL for start in starts]
+        self._fault_instants = [start + start * draws.pick(_OFFSETS) // POOL for start in starts]
 
     def is_due(self) -> bool:
         """Count an instant of work, and tell whether a fault follows it."""
