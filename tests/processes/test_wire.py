@@ -10,6 +10,7 @@ from simharness.simulator.run import simulate
 from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from simharness.simulator.scenario.mutations import Mutation
 from tests.processes.running import LINK, MS, S, run, scenario_of
+from tests.search.test_hits import hits_of
 
 KILL = PeerKill(at_ns=S, peer="a")
 
@@ -92,3 +93,7 @@ def test_a_drop_hits_when_it_loses_a_packet(at_ms: int, duration_ms: int, hits: 
     assert (ran.printed("a"), len(ran.of("b", "ProgramSocketFault"))) == (["40000"], hits)
     assert times["ProgramEnded"] < 1_025 * MS
     assert (times["ProgramPrinted"] > 4 * S) == bool(hits)
+
+
+def test_a_connection_fault_counts_for_its_own_peer() -> None:
+    assert list(hits_of(ConnectionReset(peer="a", other="b")).by_target) == ["a"]

@@ -10,7 +10,6 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RULE_MARKER
 
 from simharness import SimulationMachine, faults, meshes
-from simharness.processes.faults.delays import Stall
 from simharness.search.faults.allowed import ENDS, Faults
 from simharness.search.faults.state import FaultState
 from simharness.search.faults.strategies import faults_of_kind
@@ -76,7 +75,7 @@ def test_an_unknown_fault_names_the_choices():
     [
         ((GiveCommand,), {}, "cannot inject GiveCommand"),
         ((Heal(at_ns=0),), {}, "is not a fault class"),
-        (([Stall],), {}, "give each kind as an argument"),
+        (([Heal],), {}, "give each kind as an argument"),
         ((), {"stall_ms": 0.5}, "0.5 is neither a whole number nor a strategy"),
         ((), {"stal_ms": st.just(1)}, "unknown option; the ranges are duration_ms"),
         ((), {"stall_ms": st.just(0.5)}, "its strategy draws 0.5"),

@@ -40,7 +40,6 @@ def loss(*pairs):
         (loss("ab", "ba"), "a b"),
         (loss("ab", "cd"), "a b c d"),
         (fault.Restart(peers=("a", "b"), down_ns=1), "a b"),
-        (fault.ConnectionReset(peer="a", other="b"), "a"),
         (fault.RelayKill(relay="R"), "R"),
         (fault.MessageLoss(message_kind="put", duration_ns=1), "network"),
         (fault.Heal(), ""),

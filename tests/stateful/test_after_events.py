@@ -8,11 +8,11 @@ import simharness as sim
 from simharness import SimulationMachine, after_events, fault, faults, ints, meshes
 from simharness.search.options import FIX
 from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.plugins.fault_classes import CORE_FAULTS
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
 from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.seeded_examples import SeededExamples
-from tests.faults import FAULTS
 from tests.stateful.running import explore
 from tests.stateful.toy import StreamKind
 
@@ -153,17 +153,12 @@ NEVER_DRAWN_AFTER_EVENTS = (
     fault.DuplicateBurst,
     fault.WorkerExit,
     fault.ProcessSignal,
-    fault.Stall,
-    fault.ConnectionReset,
-    fault.ConnectionDrop,
-    fault.DnsFailure,
-    fault.DnsDelay,
 )
 
 
 def test_every_fault_can_follow_an_event_or_is_a_listed_exception():
     permissive_state = Mock(all_accept=lambda kind: True, message_kinds={"ping": 1})
-    never_drawn = {cls for cls in FAULTS.values() if not cls.can_follow_event(permissive_state)}
+    never_drawn = {cls for cls in CORE_FAULTS.values() if not cls.can_follow_event(permissive_state)}
     assert never_drawn == set(NEVER_DRAWN_AFTER_EVENTS), (
         "give a new fault `follows_events`, or add it to the exceptions above"
     )

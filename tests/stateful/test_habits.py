@@ -58,7 +58,7 @@ def machine(limit=1_000, **members):
     class Pushes(sim.SimulationMachine):
         scenarios = sim.meshes(COUNTER, peers=1)
         max_duration_ms = 400
-        _drawn = []  # noqa: RUF012
+        _drawn = []
 
         @rule(value=st.integers(0, 100))
         def push(self, value):

@@ -18,6 +18,7 @@ from simharness.processes.shared.service_events import TEST_PEER
 from simharness.simulator.scenario.checks import Trace
 from simharness.simulator.scenario.fault_ends import ends
 from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.faults.custom import FAULT_APPLIED, CustomFault
 from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect, ProcessExit, ProcessSignal, Restart
 from simharness.simulator.scenario.mutations import Mutation
 
@@ -62,6 +63,10 @@ def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
         )
         if isinstance(mutation, ProcessSignal):
             span = _extend_to_exit(span, applied, trace, end_ns)
+        elif isinstance(mutation, CustomFault) and is_instant:  # it lasts until its `apply` has returned
+            returns = (event for event in trace.of_kind(FAULT_APPLIED) if event.event == mutation.applied_event())
+            returned_ns = next((event.at_ns for event in returns if event.at_ns >= span.start_ns), span.end_ns)
+            span = span._replace(end_ns=returned_ns, is_instant=False)
         faults.append(span)
     return faults
 

@@ -5,7 +5,6 @@ from typing import Any, get_args
 import msgspec
 from hypothesis import strategies as st
 
-from simharness.processes.faults.delays import Stall
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.scenario.faults.command import to_toml_value
 from simharness.simulator.scenario.faults.peers import ClockOffset
@@ -148,10 +147,10 @@ def entries(draw: st.DrawFn, of: type[Any], peers: tuple[str, ...], network: dic
         values["other"] = draw(st.sampled_from(peers))
     if of is ClockOffset:
         values["offset_ns"] = max(values["offset_ns"], -values["at_ns"])
-    if of is Stall and "line" in values:
+    if getattr(of, "kind", None) == "stall" and "line" in values:
         values.pop("prob_ppm", None)
         values["line"] = f"app.py{values['line']}"  # an empty one is refused
-    elif of is Stall:
+    elif getattr(of, "kind", None) == "stall":
         values |= {"prob_ppm": draw(number("prob_ppm")), "nth": None, "exclusive": False}
     if of is RelayCapacityChange:
         values["queue_depth_bytes"] = draw(U64)

@@ -5,7 +5,7 @@ from turnstile.host import CAPACITY
 class Queues(sim.extension.SweepTarget):
     """A model of the room without the engine: the seed is the number of visitors."""
 
-    case_options = {"doors": ("1", "2")}  # noqa: RUF012  # never changed
+    case_options = {"doors": ("1", "2")}  # never changed
 
     def run(self, seed, case):
         inside = min(seed * int(case["doors"]), CAPACITY + ("off_by_one" in self.bugs))

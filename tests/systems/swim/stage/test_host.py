@@ -38,7 +38,7 @@ class TestStage(HostKindConformance):
     """The kind-agnostic laws, worker exits included. Messages are the kind's; a stage without a node gets none."""
 
     kind = KIND
-    kind_config = {"name": "pp-stage-0", "address": "10.0.0.10:7700"}  # noqa: RUF012  # the suite declares it
+    kind_config = {"name": "pp-stage-0", "address": "10.0.0.10:7700"}  # the suite declares it
     initial_state = "cold"
 
     def messages(self) -> st.SearchStrategy[Any]:

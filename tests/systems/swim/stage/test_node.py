@@ -37,7 +37,7 @@ class TestStageWithNode(HostKindConformance):
     """The kind-agnostic laws for the union of supervisor and node."""
 
     kind = KIND
-    kind_config = {  # noqa: RUF012  # the suite declares it
+    kind_config = {  # the suite declares it
         "name": "pp-stage-0",
         "address": "10.0.0.10:7700",
         "node": SWIM,
