@@ -4,6 +4,8 @@ import pytest
 
 import simharness as sim
 from simharness.processes.faults.sockets import DnsFailure
+from simharness.processes.shared.program_events import PROGRAM_PRINTED, PROGRAM_STARTED
+from simharness.search.example.fault_timing import FAULT_TIMING
 from simharness.search.options import Profile
 from simharness.simulator.scenario.faults.disks import DiskCrash, DiskFull, DiskSyncFailure
 from simharness.simulator.scenario.faults.peers import Restart
@@ -45,3 +47,8 @@ def test_a_property_draws_a_fault_at_the_start(kind, error):
 
     _, failure = explore(Start, profile=Profile(name="unshrunk", limit=30, derandomize=True, shrinks=False))
     assert error in str(failure)
+
+
+def test_programs_name_the_events_that_each_restart_repeats() -> None:
+    (timing,) = FAULT_TIMING.of_kind("program")
+    assert timing.restart_events == (PROGRAM_STARTED, PROGRAM_PRINTED)

@@ -6,6 +6,7 @@ import pytest
 
 import simharness as sim
 from simharness import SimulationMachine, after_events, fault, faults, ints, meshes
+from simharness.search.example.fault_timing import FaultTiming
 from simharness.search.options import FIX
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.plugins.fault_classes import CORE_FAULTS
@@ -90,14 +91,14 @@ def test_the_file_of_a_quiet_phase_keeps_the_faults_of_its_run():
 @pytest.mark.parametrize(
     ("event", "is_named", "is_limited"),
     [
-        ("ProgramPrinted", False, True),
-        ("ProgramStarted", False, True),
-        ("ProgramPrinted", True, False),
+        ("Started", False, True),
+        ("Started", True, False),
         ("Elected", False, False),
     ],
 )
-def test_few_restarts_follow_the_events_of_a_start(event, is_named, is_limited):
+def test_few_restarts_follow_the_events_of_a_start(event, is_named, is_limited, monkeypatch):
     """Each of the two aimed faults of an example restarts a server twice at most, unless the user names the event."""
+    monkeypatch.setattr(FaultTiming, "restart_events", ("Started",))
 
     class Server(sim.Node):
         def on_start(self):
