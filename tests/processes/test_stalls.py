@@ -1,12 +1,14 @@
 """Stalls stop threads and event loops in the middle of their code."""
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 import simharness as sim
 from simharness.processes.faults.delays import Stall
+from simharness.processes.faults.timing import ProgramTiming
 from simharness.processes.guest.stall_points import label_of
 from simharness.processes.shared.frames import SourceLine
 from simharness.simulator.plugins.registry import Kinds
@@ -157,9 +159,13 @@ def test_an_example_without_rules_keeps_its_stalls(monkeypatch: pytest.MonkeyPat
     """No rule can add a stall later, so it must come from the start."""
     classes = (sim.fault.Stall, sim.fault.PeerPause)
     kinds = kinds_in(*classes)
-    monkeypatch.setattr(
-        Policy, "draw", lambda _, allowed, *__, **___: Policy(allowed, kinds, False, False, 2, kinds[1:])
-    )
+
+    def draw_policy(_draws, allowed, scenario, *, may_skip_rules):
+        always_while_working = Mock(pick=lambda chances: True)
+        timing = ProgramTiming(always_while_working, allowed, scenario, may_skip_rules=may_skip_rules)
+        return Policy(allowed, kinds, False, False, 2, timing)
+
+    monkeypatch.setattr(Policy, "draw", draw_policy)
     examples = SeededExamples("test", machine("lost_update", "locked", faults=sim.faults(*classes)))
     for seed in range(10):
         assert any(isinstance(fault, Stall) for fault in examples.example(seed).scenario.mutations)

@@ -12,10 +12,10 @@ from simharness.processes.faults.sockets import ConnectionReset
 from simharness.processes.shared.interactions import INTERACTION, Site
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.known_failure_update import read_saved, redrawn
-from simharness.search.shrink import passes
 from simharness.search.shrink.origin import Origin
 from simharness.search.shrink.shrinker import Shrinker
 from simharness.services.faults.fault_blocks import forbidden_faults
+from simharness.services.faults.simpler_sites import at_first_visits
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.faults.peers import PeerPause, ProcessExit, ProcessSignal
 from simharness.simulator.scenario.triggers import RECORDER, After, Triggered
@@ -59,7 +59,7 @@ def test_each_fault_is_judged_by_its_own_block() -> None:
 def test_shrinking_moves_no_fault_into_a_block_that_forbids_it() -> None:
     class Earlier(Origin):
         def milder(self, scenario):
-            yield passes.at_first_visits(scenario)
+            yield at_first_visits(scenario)
 
     shrunk = Shrinker(loads(emit(with_faults(2, RESET)), KINDS), KINDS, origin=Earlier()).run()
     assert [fault.after.nth for fault in shrunk.scenario.triggered] == [2]

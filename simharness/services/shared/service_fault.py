@@ -51,5 +51,8 @@ class ServiceFault(CustomFault, frozen=True, kw_only=True):
         return host_kind.is_external
 
     def at_peers(self, other_ends: Mapping[str, str | None], /) -> list[Self]:
-        """Hit only the first target. Such faults run one at a time, so those of a whole group would take too long."""
+        """Hit only the first target. Such faults run one at a time, so those of a whole group would take too long.
+
+        :meta private:
+        """
         return super().at_peers(other_ends)[:1]
