@@ -74,7 +74,7 @@ class ProgramTiming(FaultTiming):
         # A property that names trigger events has already chosen the moments for its faults.
         if is_one_program and may_skip_rules and not allowed.from_ms and not allowed.events:
             kinds = [kind for kind in allowed.kinds if kind in _KINDS]
-            if kinds and draws.pick(_WHILE_WORKING):
+            if len(kinds) > 0 and draws.pick(_WHILE_WORKING):
                 self._kinds_while_working = kinds
 
     def start(self, draws: Draws, run: Simulation, injector: FaultInjector, last_ns: int) -> FaultInjector:
