@@ -8,6 +8,14 @@ PLUGIN = Plugin(
         "executable": "simharness.processes.executable.kind:KIND",
     },
     assertions={"stalls_occur": "simharness.processes.faults.stalls_occur:StallsOccur"},
+    faults={
+        "stall": "simharness.processes.faults.delays:Stall",
+        "connection_reset": "simharness.processes.faults.sockets:ConnectionReset",
+        "connection_drop": "simharness.processes.faults.sockets:ConnectionDrop",
+        "dns_failure": "simharness.processes.faults.sockets:DnsFailure",
+        "dns_delay": "simharness.processes.faults.sockets:DnsDelay",
+        "slow_disk": "simharness.processes.faults.delays:SlowDisk",
+    },
     hooks={
         "decode_event": "simharness.processes.shared.program_events:untagged",
         "coverage": "simharness.processes.coverage:add_coverage",
@@ -15,6 +23,7 @@ PLUGIN = Plugin(
         "describe_event": "simharness.processes.report.event_roles:describe_event",
         "report_errors": "simharness.processes.report.unexplained_errors:report_errors",
         "story": "simharness.processes.report.process_story:choose_story",
+        "fault_timing": "simharness.processes.faults.timing:ProgramTiming",
         "job_context": "simharness.processes.host.measured_coverage:CoverageOfJobs",
     },
     extended_commands={

@@ -40,7 +40,7 @@ def search(test_id: str, seed: str, parameters: str, length: str) -> Generator[E
         try:
             yield from resumed_results(searchable, int(seed), int(length))
         except NeedsExecutablesError as error:
-            yield from resumed_results(searchable.with_executables(error.reason), int(seed), int(length))
+            yield from resumed_results(searchable.restarted(error.reason), int(seed), int(length))
 
 
 def resumed_results(searchable, first_seed: int, length: int) -> Generator[ExampleResult]:

@@ -3,21 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
+from simharness.processes.faults.sockets import ConnectionDrop, ConnectionReset, DnsDelay, DnsFailure
 from simharness.search.faults.effects import Effects
-from simharness.search.faults.kinds import FAULTS
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.run import simulate
-from simharness.simulator.scenario.mutations import (
-    ConnectionDrop,
-    ConnectionReset,
-    DnsDelay,
-    DnsFailure,
-    Mutation,
-    PeerKill,
-    PeerResurrect,
-    kind_of,
-)
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation
 from tests.processes.running import LINK, MS, S, run, scenario_of
+from tests.search.test_hits import hits_of
 
 KILL = PeerKill(at_ns=S, peer="a")
 
@@ -75,7 +68,7 @@ def test_a_fault_counts_by_what_it_hits(program: str, fault: Mutation) -> None:
         records = simulate(scenario_of(entry, peers=("a", "b"), mutations=(fault,))).records
         seen = Effects()
         seen.complete([record for record in records if isinstance(record, EventRecord)], (fault,))
-        assert FAULTS[kind_of(fault)].effect(fault, seen) == count
+        assert fault.count_effects(seen) == count
 
 
 def test_only_lookups_that_need_the_name_server_fail() -> None:
@@ -100,3 +93,7 @@ def test_a_drop_hits_when_it_loses_a_packet(at_ms: int, duration_ms: int, hits: 
     assert (ran.printed("a"), len(ran.of("b", "ProgramSocketFault"))) == (["40000"], hits)
     assert times["ProgramEnded"] < 1_025 * MS
     assert (times["ProgramPrinted"] > 4 * S) == bool(hits)
+
+
+def test_a_connection_fault_counts_for_its_own_peer() -> None:
+    assert list(hits_of(ConnectionReset(peer="a", other="b")).by_target) == ["a"]

@@ -18,7 +18,7 @@ def random_runs(test) -> Iterator[Run]:
         try:
             run = _first_judged_run(searchable, seed)
         except NeedsExecutablesError as error:
-            searchable = searchable.with_executables(error.reason)
+            searchable = searchable.restarted(error.reason)
             run = _first_judged_run(searchable, seed)
         yield run
 

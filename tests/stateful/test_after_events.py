@@ -6,13 +6,13 @@ import pytest
 
 import simharness as sim
 from simharness import SimulationMachine, after_events, fault, faults, ints, meshes
+from simharness.search.example.fault_timing import FaultTiming
 from simharness.search.options import FIX
 from simharness.simulator.checks.counts import EventCount
+from simharness.simulator.plugins.fault_classes import CORE_FAULTS
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
-from simharness.simulator.scenario.mutations import FAULT_TYPES
 from simharness.simulator.scenario_files.loader import loads
-from simharness.stateful.fault_injectors.after_events import aimable
 from simharness.stateful.seeded_examples import SeededExamples
 from tests.stateful.running import explore
 from tests.stateful.toy import StreamKind
@@ -91,14 +91,14 @@ def test_the_file_of_a_quiet_phase_keeps_the_faults_of_its_run():
 @pytest.mark.parametrize(
     ("event", "is_named", "is_limited"),
     [
-        ("ProgramPrinted", False, True),
-        ("ProgramStarted", False, True),
-        ("ProgramPrinted", True, False),
+        ("Started", False, True),
+        ("Started", True, False),
         ("Elected", False, False),
     ],
 )
-def test_few_restarts_follow_the_events_of_a_start(event, is_named, is_limited):
+def test_few_restarts_follow_the_events_of_a_start(event, is_named, is_limited, monkeypatch):
     """Each of the two aimed faults of an example restarts a server twice at most, unless the user names the event."""
+    monkeypatch.setattr(FaultTiming, "restart_events", ("Started",))
 
     class Server(sim.Node):
         def on_start(self):
@@ -154,15 +154,12 @@ NEVER_DRAWN_AFTER_EVENTS = (
     fault.DuplicateBurst,
     fault.WorkerExit,
     fault.ProcessSignal,
-    fault.Stall,
-    fault.ConnectionReset,
-    fault.ConnectionDrop,
-    fault.DnsFailure,
-    fault.DnsDelay,
 )
 
 
 def test_every_fault_can_follow_an_event_or_is_a_listed_exception():
     permissive_state = Mock(all_accept=lambda kind: True, message_kinds={"ping": 1})
-    never_drawn = {cls for kind, cls in FAULT_TYPES.items() if not aimable(kind, permissive_state)}
-    assert never_drawn == set(NEVER_DRAWN_AFTER_EVENTS), "add a new fault to `aimable`, or to the exceptions above"
+    never_drawn = {cls for cls in CORE_FAULTS.values() if not cls.can_follow_event(permissive_state)}
+    assert never_drawn == set(NEVER_DRAWN_AFTER_EVENTS), (
+        "give a new fault `follows_events`, or add it to the exceptions above"
+    )

@@ -3,6 +3,8 @@
 from collections.abc import Mapping
 from typing import Any, Final
 
+from simharness.processes.faults.delays import PROGRAM_STALLED, PROGRAM_SYNC_DELAYED
+from simharness.processes.faults.sockets import PROGRAM_SOCKET_FAULT
 from simharness.processes.report.program_report import failure_title, is_cut_off
 from simharness.processes.shared.interactions import INTERACTION
 from simharness.processes.shared.program_events import (
@@ -11,10 +13,7 @@ from simharness.processes.shared.program_events import (
     PROGRAM_GOAL,
     PROGRAM_PRINTED,
     PROGRAM_REFUSAL_REPEATED,
-    PROGRAM_SOCKET_FAULT,
-    PROGRAM_STALLED,
     PROGRAM_STARTED,
-    PROGRAM_SYNC_DELAYED,
     PROGRAM_WAITING,
     Excuse,
     program_output,

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
+from simharness.processes.faults.delays import PROGRAM_STALLED, Stall
 from simharness.processes.protocols.packet_reading import reading_of, requests_of
 from simharness.processes.report.half_open import half_open_connections
 from simharness.processes.report.injected_resets import mark_injected_resets
@@ -10,8 +11,8 @@ from simharness.processes.report.program_report import is_short_stall, short_sta
 from simharness.processes.report.request_rows import request_rows
 from simharness.processes.report.requests import MIN_REPEATS, describe_origin, describe_request
 from simharness.processes.report.signal_spans import with_exits
-from simharness.processes.shared.interactions import INTERACTION, interaction_of
-from simharness.processes.shared.program_events import PROGRAM_DATA_LOST, PROGRAM_STALLED
+from simharness.processes.shared.interactions import INTERACTION, interaction_of, site_of
+from simharness.processes.shared.program_events import PROGRAM_DATA_LOST
 from simharness.report.html.templating import template_beside
 from simharness.report.story.failure_history import HistoryRow, Section
 from simharness.report.story.fault_spans import FaultSpan
@@ -22,7 +23,7 @@ from simharness.report.story.run_story import PageTemplate, Story
 from simharness.report.story.states import SampledStates
 from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.scenario.checks import Event
-from simharness.simulator.scenario.mutations import PeerKill, ProcessExit, Stall
+from simharness.simulator.scenario.faults.peers import PeerKill, ProcessExit
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import seconds
 
@@ -134,7 +135,7 @@ def _crash_point_suffix(run: RunReport, fault: FaultSpan) -> str:
 
     The time alone is ambiguous, because many file operations can happen at the same virtual time.
     """
-    trigger_sites = [entry.after.site for entry in run.trace.scenario.triggered if not entry.after.delay_ns]
+    trigger_sites = [site_of(entry.after) for entry in run.trace.scenario.triggered if not entry.after.delay_ns]
     if not isinstance(fault.mutation, ProcessExit | PeerKill) or not any(
         site and site.is_file for site in trigger_sites
     ):

@@ -6,7 +6,8 @@ from typing import Final
 from simharness.processes.shared.program_events import PROCESS_KINDS
 from simharness.report.story.fault_spans import FaultSpan
 from simharness.simulator.scenario.checks import Trace
-from simharness.simulator.scenario.mutations import Mutation, PeerKill, PeerResurrect, ProcessSignal
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect, ProcessSignal
+from simharness.simulator.scenario.mutations import Mutation
 
 _SIGKILL: Final = 9
 

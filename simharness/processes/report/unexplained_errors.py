@@ -14,7 +14,7 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
-from simharness.processes.faults.outages import Outages
+from simharness.processes.outages import Outages
 from simharness.processes.report.program_report import IS_EXPLAINED, program_report
 from simharness.processes.shared.service_events import CHECK_BEGAN
 from simharness.report.story.error_report import ErrorReport

@@ -8,25 +8,18 @@ own `duration_ns`, where 0 means the rest of the run. For example:
     peer_pause of a at 1 s, with a duration of 3 s      ->  "paused", a, 1 s to 4 s
 """
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Mapping
+from typing import Any, NamedTuple
 
 import msgspec
 
 from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.scenario.checks import Trace
 from simharness.simulator.scenario.fault_ends import ends
-from simharness.simulator.scenario.mutations import GiveCommand, Mutation, Restart
-from simharness.support.units import seconds
-
-_FAULT_LABELS: Final = {
-    "relay_buffer": "delay",
-    "partition": "network cut",
-    "peer_kill": "down",
-    "peer_pause": "paused",
-    "peer_slow": "slow",
-}
-_MAX_NAMES: Final = 4
+from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.faults.custom import FAULT_APPLIED, CustomFault
+from simharness.simulator.scenario.faults.peers import Restart
+from simharness.simulator.scenario.mutations import Mutation
 
 
 class FaultSpan(NamedTuple):
@@ -66,8 +59,14 @@ def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
         fields = msgspec.to_builtins(mutation)
         fault_end_ns = min(fault_end_ns, end_ns)
         targets = _targets(fields, test_peer)
-        peer = fields.get("peer")
-        faults.append(FaultSpan(fault_label(fields), peer, mutation.at_ns, fault_end_ns, targets, is_instant, mutation))
+        span = FaultSpan(
+            mutation.describe(), fields.get("peer"), mutation.at_ns, fault_end_ns, targets, is_instant, mutation
+        )
+        if isinstance(mutation, CustomFault) and is_instant:  # it lasts until its `apply` has returned
+            returns = (event for event in trace.of_kind(FAULT_APPLIED) if event.event == mutation.applied_event())
+            returned_ns = next((event.at_ns for event in returns if event.at_ns >= span.start_ns), span.end_ns)
+            span = span._replace(end_ns=returned_ns, is_instant=False)
+        faults.append(span)
     return faults
 
 
@@ -79,27 +78,3 @@ def _targets(mutation: Mapping[str, Any], test_peer: str | None) -> tuple[str, .
     links = [(link["from"], link["to"]) for link in mutation.get("links", ())]
     link_ends = dict.fromkeys(peer for link in links for peer in link if peer != test_peer)
     return tuple([peer for peer in link_ends if all(peer in link for link in links)])
-
-
-def fault_label(mutation: Mapping[str, Any]) -> str:
-    """Return a description of a fault, with its peers, links or relay."""
-    label = _FAULT_LABELS.get(mutation["kind"], mutation["kind"].replace("_", " "))
-    if size_ns := mutation.get("floor_ns") or mutation.get("offset_ns"):
-        label += f" of {'-' if size_ns < 0 else ''}{seconds(abs(size_ns))}"
-    if mutation["kind"] == "partition":
-        return f"{label}: {_list_names(mutation['peers_a'])} | {_list_names(mutation['peers_b'])}"
-    if mutation["kind"] == "one_way_cut":
-        return f"{label}: {_list_names(mutation['peers_a'])} to {_list_names(mutation['peers_b'])}"
-    if "message_kind" in mutation:
-        return f"{label}: {mutation['message_kind']}"
-    if "peers" in mutation:
-        return f"{label}: {_list_names(mutation['peers'])}"
-    if "links" in mutation:
-        links = [f"{link['from']} to {link['to']}" for link in mutation["links"]]
-        return f"{label}: {_list_names(links)}"
-    return f"{label}: {mutation['relay']}" if "relay" in mutation else label
-
-
-def _list_names(names: Sequence[str]) -> str:
-    omitted = len(names) - _MAX_NAMES
-    return ", ".join(names[:_MAX_NAMES]) + (f" and {omitted} more" if omitted > 0 else "")

@@ -34,18 +34,22 @@ from simharness.services.consistency.formats import ACCEPTED_ERROR, Inconsistenc
 from simharness.services.consistency.observation import Observation, StateRead, UnhandledError, visits_in
 from simharness.services.consistency.oracle import Oracle
 from simharness.services.consistency.request_recorder import RequestRecorder
-from simharness.services.consistency.script import CHECK, HttpRequest, Pacing, Script, is_failure
-from simharness.services.consistency.states import matching_patterns, without_ignored
-from simharness.services.shared.world_requests import (
+from simharness.services.consistency.script import (
+    CHECK,
     BeginCheck,
     CheckRequest,
     EndCheck,
     GetPrelude,
     GetScript,
+    HttpRequest,
     IsCutOff,
+    Pacing,
     ReportState,
+    Script,
     StateReply,
+    is_failure,
 )
+from simharness.services.consistency.states import matching_patterns, without_ignored
 from simharness.simulator.engine.records import EventRecord, Record
 from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
 from simharness.simulator.hosts.host import Send

@@ -11,7 +11,8 @@ from typing import Final
 
 import msgspec
 
-from simharness.services.consistency.formats import NO_ANSWER
+from simharness.services.consistency.formats import NO_ANSWER, Inconsistency
+from simharness.services.shared.world_requests import WorldCall
 
 CHECK: Final = "world.check_consistency"
 """The name of the check in error messages."""
@@ -103,3 +104,53 @@ class HttpAnswer(msgspec.Struct, frozen=True):
     location: str = ""
     """The value of the header `Location`."""
     body: bytes = b""
+
+
+# The requests of the test peer to the engine's side of the check
+
+
+class BeginCheck(WorldCall, frozen=True):
+    """Starts to record the test's requests."""
+
+    options: CheckOptions
+
+
+class IsCutOff(WorldCall, frozen=True):
+    """Asks whether the check is blocking the test's requests, in order to replay a `Script` instead."""
+
+
+class EndCheck(WorldCall, frozen=True):
+    """Ends the recording. The reply says what could not be recorded, if anything."""
+
+
+class GetPrelude(WorldCall, frozen=True):
+    """Asks for the requests to send before the `Script`. Their changes are not part of the compared state."""
+
+
+class GetScript(WorldCall, frozen=True):
+    """Asks for the `Script` of a function that was cut off."""
+
+
+class ReportState(WorldCall, frozen=True):
+    """Reports the HTTP answers and the database state so far. The reply is a `StateReply`."""
+
+    answers: list[HttpAnswer]
+    state: bytes
+    """A `State` as JSON. Its strings would otherwise be masked like those of a log record."""
+    after_ms: int
+    """Since the start of the script's first request."""
+
+
+class StateReply(msgspec.Struct, frozen=True, kw_only=True):
+    """The reply to `ReportState`."""
+
+    is_final: bool
+    """Whether the test peer can stop waiting and reporting."""
+    accepted: list[str] = []
+    """The subjects of the accepted differences that have occurred."""
+    inconsistency: Inconsistency | None = None
+    stuck_request: str | None = None
+    """The name of a request that failed in every retry, although the state is right."""
+
+
+CheckRequest = BeginCheck | IsCutOff | EndCheck | GetPrelude | GetScript | ReportState

@@ -19,12 +19,8 @@ from simharness.processes.shared.service_events import (
     LINES_VISITED,
     TEST_RETURNED,
 )
-from simharness.services.shared.world_requests import (
-    REQUEST,
-    GetMore,
-    RequestEnvelope,
-    WorldRequest,
-)
+from simharness.services.request_envelope import RequestEnvelope, WorldRequest
+from simharness.services.shared.world_requests import REQUEST, GetMore
 
 _log: Final = logging.getLogger(__name__)
 _log.addHandler(logging.NullHandler())

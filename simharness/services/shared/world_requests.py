@@ -4,63 +4,62 @@
 orchestrator supervises the run from the engine's process, and answers in `Orchestrator._serve`. It
 forwards each `CheckRequest`, which belongs to `world.check_consistency`, to the `TrialConductor`.
 
-To add a request, define its class, add it to `WorldRequest`, and handle it in `_serve`.
+To add a request, define its class, add it to `WorldRequest` in `request_envelope.py`, and handle it in `_serve`.
 """
 
 from enum import StrEnum
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
-from simharness.services.consistency.formats import Inconsistency
-from simharness.services.consistency.script import CheckOptions, HttpAnswer
-from simharness.simulator.scenario.mutations import (
-    ClockFault,
-    ConnectionDrop,
-    ConnectionReset,
-    DiskFault,
-    HostFault,
+from simharness.processes.faults.delays import SlowDisk, Stall
+from simharness.processes.faults.sockets import ConnectionDrop, ConnectionReset, DnsDelay, DnsFailure
+from simharness.simulator.scenario.faults.disks import DiskCorruption, DiskCrash, DiskFull, DiskSyncFailure
+from simharness.simulator.scenario.faults.network import (
+    BandwidthDrop,
+    DuplicateBurst,
     LatencySpike,
-    LinkMutation,
-    Mutation,
+    LossBurst,
     OneWayCut,
     Partition,
+    RelayBuffer,
+)
+from simharness.simulator.scenario.faults.peers import (
+    ClockDrift,
+    ClockOffset,
     PeerKill,
     PeerPause,
     PeerResurrect,
     PeerSlow,
     ProcessExit,
     ProcessSignal,
-    RelayBuffer,
     Restart,
-    SlowDisk,
-    Stall,
-    kinds_in,
 )
+from simharness.simulator.scenario.mutations import Mutation
 
 REQUEST: Final = "WorldRequest"
 """The event kind of a log record that carries a request. Such events do not appear in the run's trace."""
 
 
-class _Request(msgspec.Struct, frozen=True, tag=True):
+class WorldCall(msgspec.Struct, frozen=True, tag=True):
     """The base of all requests."""
 
 
-class GetTest(_Request, frozen=True):
+class GetTest(WorldCall, frozen=True):
     """Asks for the scenario's `[test]` table, without per-example fields such as the arguments and seed."""
 
 
-class BeginExample(_Request, frozen=True):
+class BeginExample(WorldCall, frozen=True):
     """Ends the startup that examples share, switches to this example's seed, and asks for its arguments."""
 
 
-class StartPeer(_Request, frozen=True):
+class StartPeer(WorldCall, frozen=True):
     """Starts a replica for the first time."""
 
     peer: str
 
 
-class GetStatus(_Request, frozen=True):
+class GetStatus(WorldCall, frozen=True):
     """Asks for the `ReplicaStatus` of a replica."""
 
     peer: str
@@ -68,22 +67,43 @@ class GetStatus(_Request, frozen=True):
     """The text to look for in its output since its last start."""
 
 
-class GetOutput(_Request, frozen=True):
+class GetOutput(WorldCall, frozen=True):
     """Asks for the lines that a replica has printed and logged."""
 
     peer: str
 
 
-class GetEvents(_Request, frozen=True):
+class GetEvents(WorldCall, frozen=True):
     """Asks for the events of one kind so far."""
 
     kind: str
 
 
-class Inject(_Request, frozen=True):
+class Inject(WorldCall, frozen=True):
     """Applies a fault now, unless it has mistakes. The reply lists them, each as a field and the rule that it breaks."""
 
-    fault: Mutation
+    fault: dict[str, Any]
+    """As `as_table` gives it."""
+
+
+class NameFault(WorldCall, frozen=True):
+    """Asks for the `FaultName` of a user's class. From then on, its faults are sent to the UDP port `port`."""
+
+    module: str
+    name: str
+    file: str | None
+    port: int
+
+
+class FaultName(msgspec.Struct, frozen=True):
+    """The reply to `NameFault`: the kind of the class, or why it is not a valid fault."""
+
+    kind: str = ""
+    mistake: str = ""
+
+
+class CountSentFaults(WorldCall, frozen=True):
+    """Asks how many of the user's faults have been sent to the test peer."""
 
 
 StopsPeer = PeerKill | ProcessSignal
@@ -92,101 +112,31 @@ StartsPeer = PeerResurrect | Restart
 """The faults with which the test starts such a peer again."""
 
 
-class GetFaultTimeLeft(_Request, frozen=True):
+class GetFaultTimeLeft(WorldCall, frozen=True):
     """Asks how many nanoseconds remain until the search's faults have been over for `after_ns`; at least 0."""
 
     after_ns: int = 0
 
 
-class GetExtraTime(_Request, frozen=True):
+class GetExtraTime(WorldCall, frozen=True):
     """Asks by how many nanoseconds long outages extend a timeout that started `elapsed_ns` ago."""
 
     elapsed_ns: int
 
 
-class HasDeadWorkers(_Request, frozen=True):
+class HasDeadWorkers(WorldCall, frozen=True):
     """Asks whether an outage has ended a long-lived thread or task of a service that is not replaced yet."""
 
 
-class ReadSqlite(_Request, frozen=True):
+class ReadSqlite(WorldCall, frozen=True):
     """Copies the SQLite files of a replica, or asks for their changes since the copy with the number `since`."""
 
     peer: str
     since: int | None
 
 
-class GetMore(_Request, frozen=True):
+class GetMore(WorldCall, frozen=True):
     """Asks for the next datagram of a long reply."""
-
-
-class BeginCheck(_Request, frozen=True):
-    """Starts to record the test's requests."""
-
-    options: CheckOptions
-
-
-class IsCutOff(_Request, frozen=True):
-    """Asks whether the check is blocking the test's requests, in order to replay a `Script` instead."""
-
-
-class EndCheck(_Request, frozen=True):
-    """Ends the recording. The reply says what could not be recorded, if anything."""
-
-
-class GetPrelude(_Request, frozen=True):
-    """Asks for the requests to send before the `Script`. Their changes are not part of the compared state."""
-
-
-class GetScript(_Request, frozen=True):
-    """Asks for the `Script` of a function that was cut off."""
-
-
-class ReportState(_Request, frozen=True):
-    """Reports the HTTP answers and the database state so far. The reply is a `StateReply`."""
-
-    answers: list[HttpAnswer]
-    state: bytes
-    """A `State` as JSON. Its strings would otherwise be masked like those of a log record."""
-    after_ms: int
-    """Since the start of the script's first request."""
-
-
-class StateReply(msgspec.Struct, frozen=True, kw_only=True):
-    """The reply to `ReportState`."""
-
-    is_final: bool
-    """Whether the test peer can stop waiting and reporting."""
-    accepted: list[str] = []
-    """The subjects of the accepted differences that have occurred."""
-    inconsistency: Inconsistency | None = None
-    stuck_request: str | None = None
-    """The name of a request that failed in every retry, although the state is right."""
-
-
-CheckRequest = BeginCheck | IsCutOff | EndCheck | GetPrelude | GetScript | ReportState
-WorldRequest = (
-    CheckRequest
-    | GetTest
-    | BeginExample
-    | StartPeer
-    | GetStatus
-    | GetOutput
-    | GetEvents
-    | Inject
-    | GetFaultTimeLeft
-    | GetExtraTime
-    | HasDeadWorkers
-    | ReadSqlite
-    | GetMore
-)
-
-
-class RequestEnvelope(msgspec.Struct, frozen=True):
-    """The fields of the log record."""
-
-    port: int
-    """The UDP port at which the caller waits for the reply. Each call has its own."""
-    request: WorldRequest
 
 
 class ReplicaState(StrEnum):
@@ -218,20 +168,14 @@ class ReplicaStatus(msgspec.Struct, frozen=True):
 
 
 _DEFAULT_CLASSES: Final = (
-    Restart,
-    ProcessExit,
-    PeerPause,
-    Partition,
-    LatencySpike,
-    ConnectionReset,
-    ConnectionDrop,
-    Stall,
-    ProcessSignal,
-    OneWayCut,
-    RelayBuffer,
-    SlowDisk,
+    *(Restart, ProcessExit, PeerPause, Partition, LatencySpike, ConnectionReset, ConnectionDrop),
+    *(Stall, ProcessSignal, OneWayCut, RelayBuffer, SlowDisk),
 )
-DEFAULT_FAULTS: Final = kinds_in(*_DEFAULT_CLASSES)
+DEFAULT_FAULTS: Final = tuple([cls.kind for cls in _DEFAULT_CLASSES])
 """The kinds that every correct system must survive, in the order in which a search draws them."""
-FAULTS: Final = kinds_in(*_DEFAULT_CLASSES, PeerSlow, LinkMutation, HostFault, ClockFault, DiskFault)
-"""The kinds that `World.faults` can inject."""
+BLOCK_FAULTS: Final[tuple[type[Mutation], ...]] = (
+    *_DEFAULT_CLASSES,
+    *(PeerSlow, LossBurst, DuplicateBurst, BandwidthDrop, DnsFailure, DnsDelay, ClockOffset, ClockDrift),
+    *(DiskCrash, DiskFull, DiskSyncFailure, DiskCorruption),
+)
+"""Our faults that `World.faults` can inject."""

@@ -13,9 +13,8 @@ from simharness.services.consistency.findings.exact_differences import error_sub
 from simharness.services.consistency.formats import Difference
 from simharness.services.consistency.observation import StateRead
 from simharness.services.consistency.oracle import Allowed, Cell, Oracle
-from simharness.services.consistency.script import CheckOptions, HttpAnswer
+from simharness.services.consistency.script import CheckOptions, HttpAnswer, ReportState
 from simharness.services.shared.service_table import ConsistencyTrial
-from simharness.services.shared.world_requests import ReportState
 from simharness.support.errors import InputError
 
 LOST_VIEW = Difference("POST /view twice", "members.data.views")

@@ -6,17 +6,14 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.simulator.hosts.kind import Kind
+from simharness.simulator.scenario.faults.command import to_toml_value
+from simharness.simulator.scenario.faults.peers import ClockOffset
+from simharness.simulator.scenario.faults.relays import RelayCapacityChange
 from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
-from simharness.simulator.scenario.mutations import (
-    MUTATION_TYPES,
-    ClockOffset,
-    PeerMutation,
-    RelayCapacityChange,
-    Stall,
-    to_toml_value,
-)
+from simharness.simulator.scenario.mutations import PeerMutation
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
 from simharness.support.units import PPM, U64_MAX
+from tests.faults import MUTATION_TYPES
 from tests.simulator.checks.registered import ASSERTION_TYPES
 from tests.simulator.scenario_files.oracle import mesh_pairs, one_route_each
 
@@ -150,10 +147,10 @@ def entries(draw: st.DrawFn, of: type[Any], peers: tuple[str, ...], network: dic
         values["other"] = draw(st.sampled_from(peers))
     if of is ClockOffset:
         values["offset_ns"] = max(values["offset_ns"], -values["at_ns"])
-    if of is Stall and "line" in values:
+    if getattr(of, "kind", None) == "stall" and "line" in values:
         values.pop("prob_ppm", None)
         values["line"] = f"app.py{values['line']}"  # an empty one is refused
-    elif of is Stall:
+    elif getattr(of, "kind", None) == "stall":
         values |= {"prob_ppm": draw(number("prob_ppm")), "nth": None, "exclusive": False}
     if of is RelayCapacityChange:
         values["queue_depth_bytes"] = draw(U64)

@@ -24,11 +24,18 @@ from simharness.processes.shared.table_changes import OBSERVED, StateReader, rea
 from simharness.services.consistency.script import (
     CHECK,
     RETRY_PAUSES,
+    BeginCheck,
     CheckOptions,
+    EndCheck,
+    GetPrelude,
+    GetScript,
     HttpAnswer,
     HttpRequest,
+    IsCutOff,
     Pacing,
+    ReportState,
     Script,
+    StateReply,
     needs_retry,
 )
 from simharness.services.guest.consistency.observed_state import ObservedState
@@ -38,16 +45,7 @@ from simharness.services.guest.consistency.sql_clients import SqlError
 from simharness.services.guest.consistency.sqlite_state import sqlite_readers
 from simharness.services.guest.peer_channel import call, record, record_return
 from simharness.services.guest.rejections import refuse_check
-from simharness.services.shared.world_requests import (
-    BeginCheck,
-    EndCheck,
-    GetFaultTimeLeft,
-    GetPrelude,
-    GetScript,
-    IsCutOff,
-    ReportState,
-    StateReply,
-)
+from simharness.services.shared.world_requests import GetFaultTimeLeft
 from simharness.services.system.definitions import ServiceSystem
 from simharness.support.errors import ArgumentError
 from simharness.support.units import NS_PER_MS, NS_PER_S

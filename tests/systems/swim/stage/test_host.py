@@ -6,18 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from simharness.simulator.hosts.host import (
-    Action,
-    Halt,
-    HostMessage,
-    Received,
-    RecordEvent,
-    SendFailed,
-    TimerFired,
-    WorkerExited,
-)
+from simharness.simulator.hosts.host import Action, Halt, HostMessage, Received, RecordEvent, SendFailed, TimerFired
 from simharness.simulator.plugins.registry import Kinds
-from simharness.simulator.scenario.mutations import WorkerExit
+from simharness.simulator.scenario.faults.notices import WorkerExited
+from simharness.simulator.scenario.faults.peers import WorkerExit
 from simharness.stateful.conformance import HostInput, HostKindConformance
 from simharness.support import canonical_json
 from simharness.support.errors import EngineAbort, ScenarioError
@@ -46,7 +38,7 @@ class TestStage(HostKindConformance):
     """The kind-agnostic laws, worker exits included. Messages are the kind's; a stage without a node gets none."""
 
     kind = KIND
-    kind_config = {"name": "pp-stage-0", "address": "10.0.0.10:7700"}  # noqa: RUF012  # the suite declares it
+    kind_config = {"name": "pp-stage-0", "address": "10.0.0.10:7700"}  # the suite declares it
     initial_state = "cold"
 
     def messages(self) -> st.SearchStrategy[Any]:

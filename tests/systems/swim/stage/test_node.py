@@ -5,16 +5,8 @@ from typing import Any
 import pytest
 from hypothesis import strategies as st
 
-from simharness.simulator.hosts.host import (
-    Halt,
-    HostMessage,
-    Received,
-    RecordEvent,
-    Send,
-    SendFailed,
-    TimerFired,
-    WorkerExited,
-)
+from simharness.simulator.hosts.host import Halt, HostMessage, Received, RecordEvent, Send, SendFailed, TimerFired
+from simharness.simulator.scenario.faults.notices import WorkerExited
 from simharness.stateful.conformance import HostInput, HostKindConformance
 from simharness.support import canonical_json
 from simharness.systems.swim.ids import node_id
@@ -45,7 +37,7 @@ class TestStageWithNode(HostKindConformance):
     """The kind-agnostic laws for the union of supervisor and node."""
 
     kind = KIND
-    kind_config = {  # noqa: RUF012  # the suite declares it
+    kind_config = {  # the suite declares it
         "name": "pp-stage-0",
         "address": "10.0.0.10:7700",
         "node": SWIM,

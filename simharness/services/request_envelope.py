@@ -1,0 +1,47 @@
+"""All requests of the test peer to the orchestrator, and the log record that carries one; see `shared/world_requests.py`."""
+
+import msgspec
+
+from simharness.services.consistency.script import CheckRequest
+from simharness.services.shared.world_requests import (
+    BeginExample,
+    CountSentFaults,
+    GetEvents,
+    GetExtraTime,
+    GetFaultTimeLeft,
+    GetMore,
+    GetOutput,
+    GetStatus,
+    GetTest,
+    HasDeadWorkers,
+    Inject,
+    NameFault,
+    ReadSqlite,
+    StartPeer,
+)
+
+WorldRequest = (
+    CheckRequest
+    | GetTest
+    | BeginExample
+    | StartPeer
+    | GetStatus
+    | GetOutput
+    | GetEvents
+    | Inject
+    | NameFault
+    | CountSentFaults
+    | GetFaultTimeLeft
+    | GetExtraTime
+    | HasDeadWorkers
+    | ReadSqlite
+    | GetMore
+)
+
+
+class RequestEnvelope(msgspec.Struct, frozen=True):
+    """The fields of the log record."""
+
+    port: int
+    """The UDP port at which the caller waits for the reply. Each call has its own."""
+    request: WorldRequest
