@@ -3,6 +3,7 @@
 1. A package imports only from lower levels. Packages on one level are independent.
 2. A folder named `guest/` runs inside a peer. Only guest code and the public modules import it.
 3. No import cycle passes through a folder.
+4. The core does not name the packages that extend it. They are on higher levels, so rule 1 covers imports.
 """
 
 import ast
@@ -20,6 +21,7 @@ from typing import Final, NamedTuple
 import pytest
 
 import simharness as sim
+from simharness.support import own_package
 from simharness.support.public_names import public_modules
 from tests.lint.check import ROOT, package_files
 
@@ -154,6 +156,18 @@ def test_a_part_stays_independent(folders: list[str], unwanted: list[str]) -> No
         files = {file: text for file, text in files.items() if not file.startswith(SEARCH_SUPPORT)}
         assert files
         assert [edge for edge in edges(files) if f"{edge.target}.".startswith(prefixes)] == []
+
+
+def test_the_core_does_not_name_its_extensions() -> None:
+    """Not even in a string, from which it could load them."""
+    extensions = own_package.extensions()
+    assert extensions == ["live", "processes", "services"]
+    core = [package for package in LEVELS if package not in extensions]
+    assert max(LEVELS[package] for package in core) < min(LEVELS[package] for package in extensions)
+    reference = re.compile(rf"(simharness[./]|\{{PACKAGE\}})({'|'.join(extensions)})\b")
+    assert [
+        file for file, text in package_files().items() if file.split("/")[1] in core and reference.search(text)
+    ] == []
 
 
 def test_no_cycle_passes_through_a_folder() -> None:

@@ -11,8 +11,6 @@ from typing import NamedTuple
 
 import pytest
 
-from simharness.support.errors import UnavailableError
-from tests.processes.executable.support import what_is_missing
 from tests.stateful.running import ANY_SHRINK_TIME, REPO, STREAM_PROPERTY, project, pytest_command, run_pytest
 
 pytestmark = pytest.mark.slow
@@ -127,15 +125,6 @@ def test_without_a_failure_the_summary_has_the_examples_so_far(tmp_path, when, e
     assert f"interrupted after {examples} examples, without a verdict" in after
     assert "\n1 interrupted in " in after
     assert list(tmp_path.glob(".simharness/known/*")) == []
-
-
-def test_an_interrupted_set_up_keeps_only_its_finished_steps(tmp_path):
-    if reason := what_is_missing((), ()):
-        raise UnavailableError(reason)
-    place = service_project(tmp_path, fails=False, options=", executable=True, setup=['true', 'true']")
-    _, after = interrupt(place, "name == 'step' and 'step 2 of 2' in args[1]")
-    assert "\n1 interrupted in " in after
-    assert [(path / "record").exists() for path in place.glob(".simharness/setup/*")] == [True]
 
 
 @pytest.mark.parametrize(

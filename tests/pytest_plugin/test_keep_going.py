@@ -5,16 +5,7 @@ import re
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
-import simharness as sim
-from simharness.processes.shared.interactions import INTERACTION, Site
-from simharness.search.distinct_failures import DistinctFailures
-from simharness.search.failures import Discovery, Failure
-from simharness.search.options import Options
-from simharness.search.session_options import Session
-from simharness.services.shared.service_table import ServiceTestDecl
-from simharness.simulator.scenario.triggers import After, Triggered
 from tests.stateful.running import project, run_pytest
 
 _TWO_BUGS = """
@@ -111,23 +102,3 @@ def test_small(number):
     assert (done.returncode, "Error: other" in done.stdout) == (1, True), done.stdout
     (file,) = tmp_path.glob(".simharness/failures/*/scenario.toml")
     assert "# reproduces: AssertionError: other" in file.read_text("utf-8")
-
-
-def test_a_failure_with_further_faults_is_a_repeat() -> None:
-    base = sim.Scenario(name="x", seed=0, duration_ns=1, peers=(), default_link=None, test=ServiceTestDecl())
-
-    def failure(number: int, label: str, *summaries: str) -> Failure:
-        sites = [Site(service="api", type="request", other="db", summary=summary) for summary in summaries]
-        heal = sim.fault.Heal(at_ns=0)
-        faults = tuple(Triggered(after=After(event=INTERACTION, site=site), mutation=heal) for site in sites)
-        scenario = replace(base, triggered=faults)
-        return Failure(
-            property_name="x", kind="k", headline="", label=label, scenario=scenario, discovery=Discovery(number=number)
-        )
-
-    distinct = DistinctFailures(Session(Options(keep_going=True)), "x")
-    distinct.store(first := failure(1, "lost", "COMMIT"))
-    assert distinct.repeated_by(first) is None
-    assert distinct.repeated_by(failure(2, "lost", "BEGIN", "COMMIT")) is first
-    assert distinct.repeated_by(failure(2, "lost", "BEGIN")) is None
-    assert distinct.repeated_by(failure(2, "twice", "COMMIT")) is None

@@ -6,6 +6,7 @@ import pytest
 
 from simharness.search.coverage.goals import EFFECT, INJECTED, Goals
 from simharness.search.coverage.vacuity import missed_goals
+from tests.optional_packages import needs_packages
 from tests.stateful.running import project, run_pytest
 
 _ENDLESS = """
@@ -22,7 +23,16 @@ def test_waits(world):
 """
 
 
-@pytest.mark.parametrize("goals", [{EFFECT: False}, {EFFECT: True, INJECTED: False}, {EFFECT: False, INJECTED: False}])
+@pytest.mark.parametrize(
+    "goals",
+    [
+        {EFFECT: False},
+        *[
+            pytest.param({EFFECT: has_effect, INJECTED: False}, marks=needs_packages("services"))
+            for has_effect in (True, False)
+        ],
+    ],
+)
 def test_few_examples_without_a_fault_blame_the_search(goals: Goals) -> None:
     [line] = missed_goals(goals, 2)
     assert line.startswith("the search was too short for any fault to have an effect: 2 examples.")

@@ -28,6 +28,7 @@ from simharness.strategies import relayed
 from simharness.support.errors import InputError
 from tests.documents import ROOT
 from tests.faults import FAULTS, MUTATION_TYPES
+from tests.optional_packages import needs_packages
 from tests.stateful.running import whole_scenarios
 from tests.stateful.toy import StoringKind, StreamKind
 
@@ -279,6 +280,7 @@ def test_the_documented_ranges():
     assert {name: (low, high) for name, low, high in rows} == drawn
 
 
+@needs_packages("processes")
 def test_the_documented_default_faults():
     """docs/reference/faults.md lists the kinds of `faults()`."""
     text = ROOT.joinpath("docs/reference/faults.md").read_text(encoding="utf-8")

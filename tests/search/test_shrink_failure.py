@@ -16,6 +16,7 @@ from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.options import Options
 from simharness.search.session_options import Observer
 from simharness.simulator.checks.counts import EventCount
+from tests.optional_packages import needs_packages
 from tests.stateful.running import explore
 from tests.stateful.toy import StreamKind
 
@@ -105,6 +106,7 @@ def test_a_longer_time_limit_allows_more_dispatches(
     assert ("shrinking stopped early" in str(raised.value)) == is_stopped
 
 
+@needs_packages("processes")
 def test_only_a_failure_of_processes_with_many_faults_gets_the_longer_time_limit() -> None:
     ((scenario, _),) = draw_from(sim.meshes("echo", peers=2), ())
     pauses = tuple(sim.fault.PeerPause(at_ns=at_ns, peer="a", duration_ns=1) for at_ns in range(4))

@@ -83,5 +83,5 @@ def test_what_the_engine_records_is_listed_too() -> None:
     """Engine, network and mutations."""
     assert set(ENGINE_EVENTS) == {CALL_INTERRUPTED, FILE_CORRUPTED, HOST_HALTED} | recorded(
         *("simulator/engine/engine.py", "simulator/engine/host_runtime.py", "simulator/network/network_events.py"),
-        "simulator/engine/records.py",
+        *("simulator/engine/records.py", "simulator/engine/fault_runtime.py"),
     )

@@ -19,7 +19,6 @@ import pytest
 from hypothesis.stateful import invariant
 
 import simharness as sim
-from simharness.processes.program.host import ProgramHost
 from simharness.stateful.read_only import Hosts, read_only
 from simharness.support.errors import InputError
 from tests.stateful.running import explore
@@ -258,14 +257,6 @@ def test_caches_and_locks_of_a_host_stay_as_they_are():
     assert read_only(host).read() == 1
     host.number = 2
     assert host.read() == 2
-
-
-def test_the_host_of_a_program_is_closed():
-    """It counts as running. Its methods would talk to the process."""
-    hosts = Hosts({"a": ProgramHost.__new__(ProgramHost)})
-    assert ("a" in hosts, isinstance(hosts["a"], State)) == (True, False)
-    with pytest.raises(InputError, match="runs in another process"):
-        hosts["a"].last_events(0, is_killed=True)
 
 
 class Writer:

@@ -15,7 +15,6 @@ from simharness.search.shrink.passes import bisection_points, with_mutations
 from simharness.search.shrink.plan_steps import steps_of
 from simharness.search.shrink.resampling import with_last_steps_at_random_times
 from simharness.search.shrink.shrinker import Progress, Shrinker
-from simharness.services.faults.planned_example import PlannedExample
 from simharness.simulator.checks.named_check import with_parameters
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.checks import CheckResult, Trace, check
@@ -35,7 +34,6 @@ from simharness.simulator.scenario.triggers import After, Triggered
 from simharness.support.units import NS_PER_MS as MS
 from simharness.support.units import NS_PER_S as S
 from tests.benchmarks.meshes import echo_text, loaded
-from tests.services.apps import planned
 
 BASE = loaded(echo_text(3, 10 * S, records=True, tick_ns=5 * S))
 A, B, C = PEERS = tuple(peer.id for peer in BASE.peers)
@@ -204,28 +202,6 @@ def test_a_shared_heal_keeps_its_time() -> None:
     """Before the second cut, it would leave that cut in place for ever."""
     scenario = origin_of().start(with_mutations(BASE, [CUT, replace(CUT, at_ns=5 * S), HEAL]))
     assert list(origin_of().milder(scenario)) == []
-
-
-def service_origin() -> DrawnOrigin:
-    test = planned.sells_two_seats.searchable()
-    return test.origin(test.draw(PlannedExample(own_seed="", draw_seed="")), [{"outage_ns": 70 * S}])
-
-
-def test_a_service_test_can_lose_a_spare_heal() -> None:
-    origin = service_origin()
-    assert steps_of(origin.start(with_mutations(origin.base, after_first_echo([HEAL]))))
-
-
-def test_the_timeout_of_a_service_test_follows_its_long_faults() -> None:
-    origin = service_origin()
-    peer = origin.base.peers[0].id
-    scenario = origin.start(with_mutations(origin.base, after_first_echo(pauses(0, peer, ms=70_000))))
-    extra_by_pause = {
-        candidate.triggered[0].mutation.duration_ns: candidate.duration_ns - origin.base.duration_ns
-        for milder in origin.milder(scenario)
-        for candidate, _ in origin.completed(milder)
-    }
-    assert (extra_by_pause[50 * MS], extra_by_pause[50 * S]) == (0, 100 * S)
 
 
 def test_a_spare_heal_with_its_own_trigger_moves_with_the_last_steps() -> None:

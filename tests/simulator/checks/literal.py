@@ -26,7 +26,6 @@ from simharness.systems.swim.assertions import (
     SelfIncarnationBounded,
     WorkerAliveThroughout,
 )
-from simharness.systems.training.assertions import TrainProgress
 
 Event = EventRecord | MutationRecord
 Verdict = tuple[str, int | None]
@@ -381,7 +380,7 @@ class Reading:
             return "Fail", bad[0].sequence
         return ("Pass" if final else "Inconclusive"), None
 
-    def train_progress(self, a: TrainProgress) -> Verdict:
+    def train_progress(self, a: Any) -> Verdict:
         deadline_ns = a.after_ns + a.within_ns
         times = [r.virtual_time_ns for r in self.events if r.event["kind"] == "TrainCommit"]
         if sum(a.after_ns < at_ns <= deadline_ns for at_ns in times) >= a.min_steps:

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 
 from simharness.simulator.checks.bounds import MessageSizeBounded, RelayQueueDepthBounded
 from simharness.simulator.checks.counts import EventCount, EventRate
+from simharness.simulator.plugins.registry import assertion_class
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.faults.network import Heal, Partition
 from simharness.simulator.scenario.scenario import PeerDecl
@@ -22,7 +23,6 @@ from simharness.systems.swim.assertions import (
     SelfIncarnationBounded,
     WorkerAliveThroughout,
 )
-from simharness.systems.training.assertions import TrainProgress
 from tests.simulator.checks.support import Run, stage, swim
 
 HOSTS: Final = ("a", "b", "c", "s")
@@ -213,7 +213,10 @@ OF_KIND: Final[dict[type[Assertion], st.SearchStrategy[Assertion]]] = {
         after_ns=st.integers(0, 12),
         within_ns=_WIDTH,
     ),
-    TrainProgress: st.builds(TrainProgress, after_ns=st.integers(0, 12), within_ns=_WIDTH, min_steps=st.integers(1, 2)),
 }
+if _PROGRESS := assertion_class("train_progress"):  # the core's tests also run without the training system
+    OF_KIND[_PROGRESS] = st.builds(
+        _PROGRESS, after_ns=st.integers(0, 12), within_ns=_WIDTH, min_steps=st.integers(1, 2)
+    )
 ASSERTIONS: Final = st.one_of(*OF_KIND.values())
 CAST: Final = st.sampled_from(CASTS)

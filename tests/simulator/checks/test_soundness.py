@@ -4,28 +4,14 @@ import pytest
 from hypothesis import event, given
 from hypothesis import strategies as st
 
-from simharness.processes.faults.stalls_occur import StallsOccur
-from simharness.simulator.checks.applies import Applies
 from simharness.simulator.engine.execution import Termination
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.scenario import PeerDecl
-from simharness.stateful.steps.rules_hold import RulesHold
-from simharness.systems.supervisor.assertions import SupervisorInvariantsHold, SupervisorSettlesWithin
-from simharness.systems.swim.assertions import SwimRulesHold
-from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from tests.simulator.checks.literal import Reading
-from tests.simulator.checks.registered import ASSERTION_TYPES
 from tests.simulator.checks.strategies import CAST, LAST_NS, OF_KIND, runs
 from tests.simulator.checks.support import Run, afterwards, live, scenario
 
 ENDS = st.sampled_from((("duration", LAST_NS + 10), ("duration", LAST_NS), ("aborted", LAST_NS)))
-
-
-def test_the_strategies_cover_the_catalogue() -> None:
-    """No kind of §10.1 is left out; those of training, of the supervisor, of rules and of SWIM's model have tests of their own."""
-    of_supervisor = (SupervisorInvariantsHold, SupervisorSettlesWithin)
-    of_files = (RulesHold, StallsOccur, Applies)
-    assert {*OF_KIND, *TRAINING_INVARIANTS, *of_supervisor, *of_files, SwimRulesHold} == set(ASSERTION_TYPES)
 
 
 @pytest.mark.spec("§10.5", "Per-kind soundness")

@@ -15,6 +15,7 @@ from simharness.simulator.engine.execution import Termination
 from simharness.simulator.engine.records import Record, SnapshotRecord
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.faults.network import Heal
+from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.support.errors import EngineAbort
 from simharness.systems.swim.assertions import (
@@ -29,7 +30,6 @@ from simharness.systems.swim.assertions import (
     SelfIncarnationBounded,
     WorkerAliveThroughout,
 )
-from simharness.systems.training.assertions import TrainProgress
 from tests.simulator.checks.literal import Reading
 from tests.simulator.checks.strategies import ASSERTIONS, CAST, LAST_NS, OF_KIND, runs
 from tests.simulator.checks.support import Run, afterwards, cited, live, scenario
@@ -140,7 +140,7 @@ def spoilers(assertion: Assertion, now_ns: int, peers: tuple[PeerDecl, ...]) -> 
                 for _ in range(count):
                     burst.event(now_ns, peer, assertion.event_kind, peer="b", target="b", mutation={})
                 yield burst
-        case TrainProgress():
+        case _ if kind_of(assertion) == "train_progress":
             at_ns = max(now_ns, assertion.after_ns + 1)
             burst = Run()
             for _ in range(assertion.min_steps):

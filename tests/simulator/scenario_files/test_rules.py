@@ -181,21 +181,6 @@ MUTATION_MISTAKES = [
         "mutations[0].peer",
         "host kind plain of 'a' accepts no peer_slow",
     ),
-    (
-        BASE + mutation("stall", 'peer = "c"\nduration_ns = 1\ndelay_ns = 1'),
-        "mutations[0].prob_ppm",
-        "give either `prob_ppm` for random stalls, or `line` for a single one",
-    ),
-    (
-        BASE + mutation("stall", 'peer = "c"\nduration_ns = 1\ndelay_ns = 1\nline = ""'),
-        "mutations[0].line",
-        "is empty; copy the `line` from a ProgramStalled event",
-    ),
-    (
-        BASE + mutation("stall", 'peer = "c"\nduration_ns = 1\ndelay_ns = 1\nprob_ppm = 1\nnth = 2'),
-        "mutations[0].nth",
-        "counts the points on a line; give `line` in place of `prob_ppm`, or remove it",
-    ),
     (BASE + mutation("peer_slow", 'peer = "c"\nduration_ns = 1'), "mutations[0].factor_x100", MISSING),
     (BASE + mutation("peer_slow", 'peer = "c"\nfactor_x100 = -5\nduration_ns = 1'), "mutations[0].factor_x100", U64),
     (
