@@ -69,7 +69,7 @@ _CRASHES: Final = (PeerKill, ProcessExit, Restart, DiskCrash, DiskCorruption)
 class Outages:
     """Judges the failures of the services in one run.
 
-    The orchestrator calls `add_contact` for every packet, and refreshes `backoff_ends_ns` and
+    The orchestrator calls `add_contact` for every packet, and refreshes `ends_ns` and
     `corrupted_peers` before each call to `judge`.
     """
 
@@ -79,8 +79,8 @@ class Outages:
         """An ordered set of the pairs of peers that have communicated. It holds both orders of each pair."""
         self.corrupted_peers: Sequence[str] = ()
         """The peers in which a fault has damaged a file so far."""
-        self.backoff_ends_ns: Mapping[Mutation, int] = {}
-        """The long faults so far, each with the time by which its clients have tried again."""
+        self.ends_ns: Mapping[Mutation, int] = {}
+        """The faults that outlast their `over_ns`, each with its end. A long fault lasts until its clients have tried again."""
 
     def add_contact(self, sender: str, receiver: str) -> None:
         """Record a packet. The test peer is ignored: it talks to all services but spreads no outage."""
@@ -156,7 +156,7 @@ class Outages:
             end_ns = min([now_ns, *[other.at_ns for other in repairs]])
         if isinstance(fault, ProcessSignal):  # its restart waits for the shutdown
             end_ns = max(end_ns, short_shutdown_end_ns(fault))
-        return now_ns <= self.backoff_ends_ns.get(fault, end_ns) + _RECOVERY_NS
+        return now_ns <= self.ends_ns.get(fault, end_ns) + _RECOVERY_NS
 
 
 def short_shutdown_end_ns(fault: ProcessSignal) -> int:

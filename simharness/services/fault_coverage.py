@@ -76,7 +76,9 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     def _fault_lines(self, option: str) -> list[str]:
         examples = counted(self.examples, "example")
         if not self.single_faults:
-            reason = "No fault point was found for a single fault." if self.has_block else _NO_BLOCK
+            reason = (
+                "All were random, since no allowed kind of fault had a fault point." if self.has_block else _NO_BLOCK
+            )
             return [f"{examples}, {self.examples_with_fault} with a fault. {reason}"]
         lines = [f"{examples}. Tried {self._describe_tried()}."]
         remainder = self._describe_remainder(option)

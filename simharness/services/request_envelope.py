@@ -6,6 +6,7 @@ from simharness.services.consistency.script import CheckRequest
 from simharness.services.shared.world_requests import (
     BeginExample,
     CountSentFaults,
+    EndFault,
     GetEvents,
     GetExtraTime,
     GetFaultTimeLeft,
@@ -30,6 +31,7 @@ WorldRequest = (
     | GetEvents
     | Inject
     | NameFault
+    | EndFault
     | CountSentFaults
     | GetFaultTimeLeft
     | GetExtraTime

@@ -1,4 +1,4 @@
-"""The result of a service test's search. It adds the list of faults or trials to that of a property."""
+"""The result of a service test's search. It is a `SearchResult` with a list of faults or trials."""
 
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
@@ -44,7 +44,7 @@ class ServiceResult(SearchResult):
 
     @property
     def reports_all_failures(self) -> bool:
-        """Whether the search has a list. Replayed trials have none, but they are all reported too."""
+        """Whether the report shows every failure: after a search through a list, or a replay of saved trials."""
         return bool(self.fault_list.examples) or any(failure.is_trial for failure in self.failures.values())
 
     def format_failures(self, reports: Sequence[SavedReport], options: Options, *, is_full: bool) -> str | None:

@@ -131,6 +131,9 @@ class WorkerPool(Generic[_Call]):
             message = worker.answer()
         except WorkerEndedError as ended:
             message = pickle.dumps(Reply(error=ended))
+        except BaseException:
+            self._drop(worker)  # `close` no longer knows it
+            raise
         if message == NOTICE:
             call.has_notice = True
             self._busy[worker] = call

@@ -30,6 +30,7 @@ class Handler(BaseHTTPRequestHandler):
 HTTPServer(("", 80), Handler).serve_forever()
 """
 TESTS = """
+import contextlib
 import time
 from urllib.request import urlopen
 
@@ -58,6 +59,10 @@ class Wrong(sim.fault.ServiceFault):
 
     def apply(self, world): ...
 
+class Steps(Look):
+    def steps(self):
+        return []
+
 def work(block):
     with block:
         for _ in range(3):
@@ -77,6 +82,15 @@ def test_by_hand(world):
 @sim.test(system)
 def test_raises(world):
     work(world.faults(Raises))
+
+@sim.test(system)
+def test_caught(world):
+    with contextlib.suppress(KeyError):
+        work(world.faults(Raises))
+
+@sim.test(system)
+def test_steps(world):
+    work(world.faults(Steps))
 
 @sim.test(system)
 def test_wrong(world):
@@ -116,9 +130,67 @@ def test_a_search_draws_shrinks_and_saves_the_fault(folder: Path) -> None:
 @pytest.mark.slow
 def test_a_fault_by_hand_and_mistakes(folder: Path) -> None:
     output = run_pytest(folder, "-k", "not test_search", "--sim-examples=4", "--sim-shrink-seconds=0", *OPTIONS).stdout
-    assert "2 failed, 1 passed" in output, output
+    assert "4 failed, 1 passed" in output, output
     assert "KeyError: 'in the fault'" in output
+    assert "Steps: cannot define `steps`" in output
     assert "Wrong: a scenario file cannot hold the field `share`" in output
+
+
+SYMPTOM_SERVER = """
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from threading import Thread
+
+def lose_connection():
+    raise ConnectionResetError
+
+class Handler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        Thread(target=lose_connection).start()
+        self.send_response(200)
+        self.end_headers()
+
+ThreadingHTTPServer(("", 80), Handler).serve_forever()
+"""
+SYMPTOM_TESTS = """
+import time
+from urllib.request import urlopen
+
+import simharness as sim
+
+system = sim.system(api=sim.service("python server.py", ready=80))
+
+class Slow(sim.fault.ServiceFault):
+    symptoms = ("outage error",)
+
+    def apply(self, world):
+        time.sleep(60)
+        urlopen("http://api/").read()
+        time.sleep(1)
+
+class Idle(Slow):
+    def apply(self, world):
+        return False
+
+@sim.test(system)
+def test_while_it_runs(world):
+    world.inject(Slow(peer="api"))
+
+@sim.test(system)
+def test_without_an_effect(world):
+    world.inject(Idle(peer="api"))
+    urlopen("http://api/").read()
+    time.sleep(1)
+"""
+
+
+@pytest.mark.slow
+def test_symptoms_are_excused_only_while_the_fault_disturbs_the_system(folder: Path) -> None:
+    folder.joinpath("tests/server.py").write_text(SYMPTOM_SERVER)
+    folder.joinpath("tests/test_api.py").write_text(SYMPTOM_TESTS)
+    output = run_pytest(folder, "-rf", "--sim-examples=1", "--sim-shrink-seconds=0", *OPTIONS).stdout
+    assert "1 failed, 1 passed" in output, output
+    assert "FAILED tests/test_api.py::test_without_an_effect" in output
+    assert "ConnectionResetError" in output
 
 
 class Quiet(sim.fault.ServiceFault, frozen=True):

@@ -73,6 +73,25 @@ class Wipe(NodeFault, frozen=True):
         return [sim.fault.Restart(at_ns=self.at_ns, peers=(self.peer,), down_ns=self.duration_ns + self.extra_ns)]
 
 
+class Cuts(NodeFault, frozen=True):
+    def apply(self, node): ...
+
+    def steps(self):
+        return [sim.fault.PeerKill(at_ns=self.at_ns, peer=self.peer)]
+
+
+class Commands(Cuts, frozen=True):
+    def steps(self):
+        return [sim.fault.GiveCommand(at_ns=self.at_ns, peer=self.peer, call="put")]
+
+
+class Maybe(NodeFault, frozen=True):
+    has_effect: bool = False
+
+    def apply(self, node):
+        return self.has_effect
+
+
 class Named(NodeFault, frozen=True, tag="named"):
     def apply(self, node): ...
 
@@ -118,6 +137,11 @@ def test_a_fault_without_an_effect_is_not_a_pass(tmp_path, monkeypatch):
     assert Idle.kind in result.requires
 
 
+def test_a_fault_does_not_get_the_effect_of_a_later_one():
+    scenario = scenario_with(Maybe(at_ns=MS, peer="a"), Maybe(at_ns=2 * MS, peer="a", has_effect=True))
+    assert judge_first_run(run_example(scenario, KINDS), KINDS).counters[Maybe.kind] == 1
+
+
 def test_steps_are_applied_and_count_as_one_fault():
     example = run_example(scenario_with(Wipe(at_ns=MS, peer="a", duration_ns=200 * MS)), KINDS)
     kinds = [mutation.kind for mutation in example.run.trace.applied_mutations()]
@@ -131,6 +155,8 @@ def test_steps_are_applied_and_count_as_one_fault():
     [
         (Raises(at_ns=MS, peer="a"), "Raises.apply: raised AttributeError"),
         (Wipe(at_ns=MS, peer="a", duration_ns=MS, extra_ns=1), "Wipe.steps: .* be over within"),
+        (Cuts(at_ns=MS, peer="a"), "Cuts.steps: one of these faults never ends"),
+        (Commands(at_ns=MS, peer="a"), "Commands.steps: .* is not a fault"),
     ],
 )
 def test_a_wrong_effect_is_an_error_and_no_failure(fault, message):
@@ -242,3 +268,9 @@ def test_other_processes_find_a_class_in_a_folder_of_tests(tmp_path: Path):
     evaluation = run_process(tmp_path, "eval", "again")
     assert (evaluation.returncode, evaluation.stderr, tmp_path.joinpath("imported").exists()) == (1, "", False)
     assert "cannot be loaded" in run_process(tmp_path, "run", str(file)).stderr
+
+
+def test_a_grace_period_is_refused_where_nothing_can_be_killed(monkeypatch):
+    monkeypatch.setattr(KEEPER, "accepts", (sim.fault.ProcessSignal,))
+    with pytest.raises(sim.errors.ScenarioError, match=r"grace_ns\n.*accepts no process_exit"):
+        loads(f'{BASE}mutations = [{{ at_ns = 1, kind = "process_signal", peer = "a", grace_ns = 1 }}]', KINDS)

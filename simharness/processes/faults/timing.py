@@ -32,7 +32,7 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
 _KINDS: Final = (PeerPause.kind, PeerSlow.kind, Restart.kind)
-"""The faults that expire, and so can miss an idle program. Stalls and disk faults wait until it runs."""
+"""The faults that can be over before an idle program notices them. Stalls and disk faults wait until it runs."""
 _WHILE_WORKING: Final = (False, True, True)
 """A third of a single program's examples keep random times, to cover lasting faults and idle phases."""
 _FROM_START: Final = (Stall, DnsFailure, DnsDelay, DiskCrash, DiskFull, DiskSyncFailure, SlowDisk, DiskCorruption)

@@ -110,14 +110,13 @@ class Story:
         return faults_of(self.run.trace, self.run.end_ns)
 
     def listed_faults(self, end_ns: int) -> list[FaultSpan]:
-        """Return the faults that get a row in a history up to `end_ns`. An event describes each other fault in more detail."""
+        """Return the faults that get a row in a history up to `end_ns`. An instant fault has none: its event says more."""
         del end_ns
         return [fault for fault in self.timeline.faults if not fault.is_instant]
 
     def fault_row(self, fault: FaultSpan) -> HistoryRow:
         """Return the row of a fault in the history."""
-        text = f"{fault.label}, until {seconds(fault.end_ns)}"
-        return HistoryRow(fault.start_ns, _FAULT_ORDER, fault.peer or "network", text, "fault")
+        return HistoryRow(fault.start_ns, _FAULT_ORDER, fault.peer or "network", _fault_text(fault), "fault")
 
     def effect_rows(self, effects: Sequence[Event]) -> list[HistoryRow]:
         """Return the rows for the events of one kind that say what a fault has hit."""
@@ -195,7 +194,7 @@ class Story:
         else:
             rows.update(row._replace(rank=LISTED_INFLUENCES) for row in _related_rows(timeline, cited))
         influences = _choose_influences(timeline, failed_ns, has_requests=has_requests)
-        if has_sections:  # one of them replaces the events
+        if has_sections:  # a section lists the events already
             influences = [influence for influence in influences if isinstance(influence.record, Message)]
         ranks: dict[HistoryRow, int] = {}  # several influences may share a row
         for rank, influence in enumerate(influences, 1):
@@ -230,7 +229,7 @@ class Story:
         for fault in self.listed_faults(end_ns):
             if fault.start_ns <= end_ns:
                 targets = ", ".join(self.describe_peer(peer, fault.start_ns) for peer in fault.targets)
-                text = f"{fault.label}, until {seconds(fault.end_ns)}"
+                text = _fault_text(fault)
                 rank = distance_from(proof_ns, fault.start_ns, fault.end_ns)
                 rows.append(HistoryRow(fault.start_ns, _BEFORE_EFFECTS, targets or "network", text, "fault", rank=rank))
         return Section("faults", sorted(rows))
@@ -454,11 +453,15 @@ def _lost_rows(timeline: Timeline, failure: FailedCheck, failed_ns: int) -> Iter
         yield HistoryRow(message.ended_at_ns, _ARRIVAL_ORDER, " to ".join(ends_of(message)), text)
 
 
+def _fault_text(fault: FaultSpan) -> str:
+    return fault.label if fault.is_instant else f"{fault.label}, until {seconds(fault.end_ns)}"
+
+
 def _all_fault_rows(timeline: Timeline, failed_ns: int) -> list[HistoryRow]:
     rows = []
     for index, fault in enumerate(timeline.faults):
         if fault.start_ns <= failed_ns:
-            text = fault.label if fault.is_instant else f"{fault.label}, until {seconds(fault.end_ns)}"
+            text = _fault_text(fault)
             rank = distance_ns(failed_ns, fault.start_ns, fault.end_ns)
             rows.append(HistoryRow(fault.start_ns, index, fault.peer or "network", text, "fault", rank=rank))
     return rows

@@ -42,4 +42,4 @@ class FaultTiming:
 
 
 FAULT_TIMING: Final[Hook[type[FaultTiming]]] = Hook("fault_timing")
-"""Replaces `FaultTiming` for the scenarios of a plugin."""
+"""Replaces `FaultTiming` for the scenarios of a plugin. Only the first plugin of the scenario is asked."""

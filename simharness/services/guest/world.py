@@ -41,10 +41,10 @@ from simharness.processes.shared.service_events import (
 )
 from simharness.services.consistency.script import IsCutOff
 from simharness.services.guest.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
+from simharness.services.guest.custom_faults import CustomFaults
 from simharness.services.guest.fault_block import BlockState, FaultBlock
 from simharness.services.guest.injected_faults import faults_on_replicas, refuse
 from simharness.services.guest.leader_watch import LeaderWatch
-from simharness.services.guest.own_faults import OwnFaults
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.guest.readiness import OUTPUT_LINES_IN_ERROR, Readiness, ServiceNotReadyError, extra_seconds
 from simharness.services.guest.rejections import raise_first, refusing_mistakes
@@ -213,7 +213,7 @@ class World:
         """At most one block is open, and never during a manual partition. A test has either these
         blocks or a consistency block."""
         self._consistency_block: ConsistencyBlock | None = None
-        self._own_faults = OwnFaults(self)
+        self._custom_faults = CustomFaults(self)
         self._has_workload = False
         self._read_kinds: list[str] = []
         self._forbidden_kinds: dict[str, TracebackType] = {}
@@ -563,10 +563,10 @@ class World:
                 refuse(mutation, field, rule)
             self._follow(mutation)
             if isinstance(mutation, ServiceFault):
-                self._own_faults.apply(mutation, kind)
+                self._custom_faults.apply(mutation, kind)
 
     def _kind_of(self, cls: type[Mutation]) -> str:
-        return self._own_faults.kind_of(cls) if issubclass(cls, ServiceFault) else cls.kind
+        return self._custom_faults.kind_of(cls) if issubclass(cls, ServiceFault) else cls.kind
 
     def _protect_shutdowns(self, kill: Mutation) -> None:
         """Keep a fault from killing a process that must exit by itself, since that would hide a hung shutdown."""
@@ -735,6 +735,7 @@ class World:
 
     def _check_blocks(self) -> None:
         """Refuse a wrong use of `faults` in a function that has returned."""
+        self._custom_faults.raise_error()  # the test may have caught it, and its later faults were skipped
         states = [block.state for block in self._blocks]
         if BlockState.UNUSED in states:
             raise TypeError("`world.faults()` injects nothing by itself; write `with world.faults():`")
@@ -762,7 +763,7 @@ class World:
 
     def _wait_for_end_of_faults(self) -> None:
         sleep(call(GetFaultTimeLeft(), int) / NS_PER_S + 0.001)
-        self._own_faults.wait()
+        self._custom_faults.wait()
 
     def _wait_for_recovery(self) -> dict[str, Exception]:
         """Wait for every service, even after one has failed. Return the errors of those that are not ready, by name."""

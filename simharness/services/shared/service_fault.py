@@ -1,7 +1,7 @@
 """`ServiceFault`, the base class of the faults that users write for service tests.
 
 The engine records such a fault at its time, and passes it to the orchestrator. The orchestrator sends it to the test
-peer, where `guest/own_faults.py` calls `apply`.
+peer, where `guest/custom_faults.py` calls `apply`.
 """
 
 from collections.abc import Mapping
@@ -29,7 +29,7 @@ class ServiceFault(CustomFault, frozen=True, kw_only=True):
     """
 
     symptoms: ClassVar[tuple[Literal["outage error", "disk error", "lost child process", "exit status"], ...]] = ()
-    """The failures that the fault can cause in a correct service. By default it excuses none."""
+    """The failures that the fault can cause in a correct service, while `apply` runs and for 30 s more. By default, none."""
 
     needs_driver = True
 

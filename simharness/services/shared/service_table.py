@@ -177,5 +177,5 @@ def table_of(scenario: Scenario) -> ServiceTestDecl:
 
 
 def trial_of(scenario: Scenario) -> ConsistencyTrial | None:
-    """Return the trial of a consistency check that any scenario runs, or None."""
+    """Return the trial that a scenario runs, or None if it is no consistency check. It needs no table `[test]`."""
     return None if scenario.test is None else table_of(scenario).consistency

@@ -102,6 +102,14 @@ class FaultName(msgspec.Struct, frozen=True):
     mistake: str = ""
 
 
+class EndFault(WorldCall, frozen=True):
+    """Says that `apply` of one of the user's faults has ended, and whether it has disturbed the system."""
+
+    kind: str
+    peer: str
+    has_effect: bool
+
+
 class CountSentFaults(WorldCall, frozen=True):
     """Asks how many of the user's faults have been sent to the test peer."""
 

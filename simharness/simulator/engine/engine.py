@@ -118,6 +118,7 @@ class Engine(FaultRuntime):
     ) -> None:
         with rare_collections():
             super().__init__(scenario, network, kinds, disks, sink, evaluator, observer, root, wanted_events)
+        self._scenario = scenario
         self._duration_ns = scenario.duration_ns
         self.interrupted_calls: list[tuple[str, int]] = []
         """The peer and time of each host call that a disk fault interrupted."""

@@ -15,9 +15,11 @@ from simharness.simulator.engine.queue import UNDECLARED, WAKE, Tick, deliveries
 from simharness.simulator.engine.records import MutationRecord
 from simharness.simulator.hosts.host import Command, HostMessage
 from simharness.simulator.network.results import NO_MESSAGE_ID
-from simharness.simulator.scenario.faults.command import from_toml_value
+from simharness.simulator.scenario.fault_ends import leaves_fault_active
+from simharness.simulator.scenario.faults.command import GiveCommand, from_toml_value
 from simharness.simulator.scenario.faults.peers import ClockOffset, PeerKill, PeerResurrect
 from simharness.simulator.scenario.mutations import Mutation, PeerMutation
+from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import describe_exception, shown
 
@@ -25,6 +27,7 @@ from simharness.support.safe_repr import describe_exception, shown
 class FaultRuntime(HostRuntime):
     """Applies the mutations of one run."""
 
+    _scenario: Scenario
     _mutation_index = UNDECLARED
     """The index of the mutation that is taking effect. It becomes the id of a command."""
 
@@ -73,11 +76,14 @@ class FaultRuntime(HostRuntime):
         except Exception as error:
             raise ArgumentError(where, f"raised {describe_exception(error)}") from error
         for step in steps:
-            if not isinstance(step, Mutation) or not all(peer in self._peers for peer in step.peers_hit()):
+            is_fault = isinstance(step, Mutation) and not isinstance(step, GiveCommand)
+            if not is_fault or not all(peer in self._peers for peer in step.peers_hit()):
                 raise ArgumentError(where, f"{shown(step)} is not a fault of this scenario's peers")
             if step.at_ns < mutation.at_ns or step.over_ns() > mutation.over_ns():
                 rule = f"{shown(step)} must begin at `self.at_ns` or later, and be over within `self.duration_ns`"
                 raise ArgumentError(where, rule)
+        if leaves_fault_active(sorted(steps, key=lambda step: step.at_ns), self._scenario):
+            raise ArgumentError(where, "one of these faults never ends; add its repair, such as `Heal`")
         return steps
 
     def _apply_to_network(self, mutation: Mutation) -> None:

@@ -1,10 +1,10 @@
 """Hooks: the points at which a plugin refines what the core does.
 
-The module that calls a hook defines it, as a `Hook` whose type and docstring are the contract. A plugin names
+Each hook is a `Hook`, whose type and docstring are the contract. It is defined beside the code that it refines. A plugin names
 its function in `Plugin.hooks`, and that function is imported on first use. docs/internals/architecture.md lists all hooks.
 
 A plugin *takes part* in a scenario if it provides one of its host kinds, or the driver of its table `[test]`.
-A scenario without such a plugin pays nothing for hooks.
+Only such plugins are asked, except by a caller that has no scenario.
 """
 
 from collections.abc import Iterable

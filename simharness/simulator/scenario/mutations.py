@@ -1,7 +1,7 @@
 """Mutations: the faults, repairs and commands that a scenario applies to a running system (§5.5).
 
 A mutation is an immutable value. It takes effect at the virtual time `at_ns`, unless it waits for an
-event (see `triggers.py`). Its class is all that the harness knows about its kind:
+event (see `triggers.py`). Its class defines:
 
 - the fields, which are the keys in scenario files and bundles;
 - the effect: `take_effect` and `steps`;
@@ -14,7 +14,8 @@ Most of that comes from base classes, or *families*. `PeerMutation`, `LinkMutati
 what a mutation hits. `TimedFault`, `LastingFault` and `Recovery` say how it ends. A family declares its fields
 only for the type checker. Each mutation lists its own, because their order is the order of the keys in files.
 
-The network reads the faults of links, relays and messages as data, so they need no `take_effect`.
+A new fault of a peer needs nothing else. Two places still match on classes: `network/` applies the faults of links,
+relays and messages, and `processes/outages.py` lists which errors each fault excuses (by default, none).
 The classes of the core are in `faults/`, and `plugins/fault_classes.py` finds any class by its name.
 """
 
@@ -113,7 +114,7 @@ class Mutation(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", meta
     is_recorded: ClassVar[bool] = True
     """False for a step of another fault that has no record of its own."""
     precedes_start: ClassVar[bool] = False
-    """Whether it lasts on a machine even while no process runs there. At time 0 it then precedes an external host's start."""
+    """Whether such a fault at time 0 is applied before an external host starts, as a full disk is."""
     needs_driver: ClassVar[bool] = False
     """Whether it has an effect only in a scenario with a table `[test]`."""
 
@@ -129,7 +130,7 @@ class Mutation(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", meta
         return ()
 
     def guard(self) -> str | None:
-        """Return the assertion that makes a run Inconclusive if this fault, with a fixed time, no longer strikes."""
+        """Return the kind of an assertion that checks that this fault still strikes when a saved file is replayed."""
         return None
 
     @classmethod
@@ -201,7 +202,7 @@ class Mutation(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", meta
     plan_weight: ClassVar[int] = 1
     """How likely the nemesis chooses this kind. Most known bugs of replicated systems need a partition, a pause or a crash."""
     is_background: ClassVar[bool] = False
-    """Whether the nemesis may keep it active during a whole plan, because it gives other faults more time to do harm."""
+    """Whether the nemesis may keep it active during a whole plan, because it widens the races that other faults need."""
     needs_observer: ClassVar[bool] = False
     """Whether `count_effects` reads more than the records, so that the run needs a `DeliveryObserver`."""
     strike_event: ClassVar[str | None] = None

@@ -22,7 +22,7 @@ from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.plugins.fault_classes import find_fault_class
 from simharness.simulator.plugins.registry import assertion_class, assertion_table, check_names
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.faults.peers import ClockOffset
+from simharness.simulator.scenario.faults.peers import ClockOffset, ProcessExit
 from simharness.simulator.scenario.faults.relays import RelayPeerConnDown
 from simharness.simulator.scenario.links import LinkPolicy, LinkRef, RelayDecl
 from simharness.simulator.scenario.mutations import Mutation, as_table
@@ -469,6 +469,10 @@ def _check_peers_accept(
             complain(field, f"host kind {kind.kind_tag} of {quote_text(peer)} accepts no {cls.kind}")
         elif values.get("only_child") and not kind.has_child_processes:
             complain("only_child", f"{quote_text(peer)} is not an executable, so it has no child processes")
+        elif values.get("grace_ns") is not None and not ProcessExit.is_accepted_by(kind):
+            complain(
+                "grace_ns", f"host kind {kind.kind_tag} accepts no process_exit, so nothing would kill its process"
+            )
 
 
 def _read_snapshots(document: Document, duration_ns: int | None) -> Iterator[SnapshotDecl]:

@@ -28,12 +28,15 @@ class TrialFailure(Failure, frozen=True, kw_only=True):
 
     @property
     def is_trial(self) -> bool:
-        """True. A trial has at most one fault, and each smaller candidate would need its own serial runs."""
+        """True, so it is not shrunk. A trial has at most one fault, and each candidate would need its own serial runs."""
         return True
 
 
 def trial_failure(failure: Failure, run: FailedRun | None) -> TrialFailure:
-    """Add to the failure of a trial what the check has found."""
+    """Add to the failure of a trial what the check has found.
+
+    The driver's hook runs last, so a finding replaces the headline and the evidence that `processes` has given.
+    """
     trial = TrialFailure(**asdict(failure))
     if run is None:
         return trial

@@ -19,6 +19,7 @@ from simharness.simulator.scenario.mutations import (
     PeerMutation,
     as_table,
 )
+from simharness.support.units import U64_MAX
 
 FAULT_APPLIED: Final = "FaultApplied"
 """A user's `apply` has returned, and did not return False. `fault` is its kind, and `peer` its target."""
@@ -52,9 +53,12 @@ class CustomFault(PeerMutation, frozen=True, kw_only=True):
         return {"kind": FAULT_APPLIED, "fault": self.kind, "peer": self.peer}
 
     def count_effects(self, evidence: Evidence, /) -> int:
-        """Count how often such a fault has changed something at this peer, from this fault on."""
+        """Count how often such a fault has changed something at this peer, until the next one there."""
         event = self.applied_event()
-        return sum(record.event == event for record in evidence.events if record.virtual_time_ns >= self.at_ns)
+        others = [other for other in evidence.mutations if isinstance(other, CustomFault)]
+        next_ns = [other.at_ns for other in others if other.applied_event() == event and other.at_ns > self.at_ns]
+        period = range(self.at_ns, min(next_ns, default=U64_MAX))
+        return sum(record.event == event for record in evidence.events if record.virtual_time_ns in period)
 
     def describe(self) -> str:
         """Return the words of the class's name, and its own fields, as in `evict cache: entries 2`."""

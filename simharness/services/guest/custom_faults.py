@@ -7,6 +7,7 @@ import json
 import socket
 import sys
 import threading
+from types import NoneType
 from typing import Final
 
 import msgspec
@@ -15,13 +16,13 @@ from simharness.processes.guest.unmocked import sleep
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.guest.rejections import raise_first, refuse_check
 from simharness.services.shared.service_fault import ServiceFault
-from simharness.services.shared.world_requests import CountSentFaults, FaultName, NameFault
+from simharness.services.shared.world_requests import CountSentFaults, EndFault, FaultName, NameFault
 from simharness.simulator.scenario.faults.custom import FAULT_APPLIED
 
 _POLL_SECONDS: Final = 0.1
 
 
-class OwnFaults:
+class CustomFaults:
     """The user's faults of one run. Call `kind_of` for each class before any of its faults is due.
 
     Args:
@@ -57,23 +58,33 @@ class OwnFaults:
 
     def _serve(self, inbox: socket.socket) -> None:
         while True:
-            table = json.loads(inbox.recv(65_536))
-            kind = table["kind"]
-            cls = self._classes[kind]
+            datagram = inbox.recv(65_536)
             try:
+                table = json.loads(datagram)
+                cls = self._classes[table["kind"]]
                 if not self._errors:  # a failed fault may have left the system broken
-                    self.apply(msgspec.convert(table | {"kind": cls.kind}, cls), kind)
-            except BaseException as error:  # noqa: BLE001  # `wait` raises it again
+                    self.apply(msgspec.convert(table | {"kind": cls.kind}, cls), table["kind"])
+            except BaseException as error:  # noqa: BLE001  # `raise_error` raises it again
+                error.add_note("Raised by a fault's `apply`, not by the test function.")
                 self._errors.append(error)
             self._finished_count += 1
 
     def apply(self, fault: ServiceFault, kind: str) -> None:
         """Apply a fault in the calling thread."""
-        if fault.apply(self._world) is not False:
+        has_effect = False  # a fault that raises excuses nothing from then on
+        try:
+            has_effect = fault.apply(self._world) is not False
+        finally:
+            call(EndFault(kind, fault.peer, has_effect), NoneType)
+        if has_effect:
             record(FAULT_APPLIED, fault=kind, peer=fault.peer)
 
     def wait(self) -> None:
         """Wait until the thread has applied all faults that are due, and raise the exception of any that failed."""
         while self._port and self._finished_count < call(CountSentFaults(), int):
             sleep(_POLL_SECONDS)
+        self.raise_error()
+
+    def raise_error(self) -> None:
+        """Raise the exception of any fault that has failed in the thread."""
         raise_first(self._errors)

@@ -1,0 +1,81 @@
+"""The engine's side of the user's own faults; see `ServiceFault`."""
+
+from simharness.processes.shared.program_events import Symptom
+from simharness.services.shared.service_fault import ServiceFault
+from simharness.services.shared.world_requests import EndFault, FaultName, NameFault
+from simharness.simulator.plugins.fault_classes import fault_class
+from simharness.simulator.scenario.mutations import Mutation
+from simharness.simulator.scenario_files.custom_faults import check_fault_class
+from simharness.support.code_reference import reference_to
+from simharness.support.errors import EngineAbort, InputError
+
+
+class CustomFaultSender:
+    """Knows which classes the test has named in one run, and what has become of their faults.
+
+    A fault of the search is sent to the test peer when it is due. `world.inject` applies its fault itself.
+    Both end with an `EndFault`.
+    """
+
+    def __init__(self) -> None:
+        self._named_kinds: list[str] = []
+        self._port = 0
+        """The UDP port on which the test peer receives faults."""
+        self._by_hand: list[Mutation] = []
+        self._active: list[ServiceFault] = []
+        """The faults whose `apply` is running or waiting, oldest first."""
+        self._ended_ns: dict[Mutation, int] = {}
+        self.sent_count = 0
+        self.without_effect: list[Mutation] = []
+        """The faults whose `apply` has returned False, or has raised an exception."""
+
+    def name(self, request: NameFault) -> FaultName:
+        """Import and check a class that the test has named."""
+        if "<" in request.name:
+            return FaultName(mistake="a new process cannot import it. Define it at the top level of its module")
+        try:
+            cls = fault_class(reference_to(request.module, request.name, request.file))
+            check_fault_class(cls)
+        except InputError as error:
+            return FaultName(mistake=error.problem.rule)
+        assert issubclass(cls, ServiceFault)  # the test peer names no other class
+        if any(symptom not in list(Symptom) for symptom in cls.symptoms):
+            return FaultName(mistake=f"`symptoms` must be a tuple of some of {[symptom.value for symptom in Symptom]}")
+        if cls.steps is not ServiceFault.steps:  # the orchestrator would not know them as faults of the test
+            return FaultName(mistake="cannot define `steps`; call `world.inject` in `apply`")
+        self._named_kinds.append(cls.kind)
+        self._port = request.port
+        return FaultName(cls.kind)
+
+    def add_by_hand(self, fault: Mutation) -> None:
+        """Note a fault of `world.inject`, so that it is not sent."""
+        if isinstance(fault, ServiceFault):
+            self._by_hand.append(fault)
+            self._active.append(fault)
+
+    def port_for(self, fault: ServiceFault) -> int | None:
+        """Count a fault that is due, and return its port. Return None if the test applies the fault itself.
+
+        Raises:
+            EngineAbort: If the test has not named the class, so that nothing would apply the fault.
+        """
+        if fault in self._by_hand:
+            return None
+        if fault.kind not in self._named_kinds:
+            detail = f"{fault.kind} is due, but the test has not passed this class to `world.faults`"
+            raise EngineAbort(rule="fault-outside-block", detail=detail, at_ns=fault.at_ns)
+        self.sent_count += 1
+        self._active.append(fault)
+        return self._port
+
+    def end(self, request: EndFault, now_ns: int) -> None:
+        """End the oldest active fault with this kind and peer."""
+        fault = next(fault for fault in self._active if (fault.kind, fault.peer) == (request.kind, request.peer))
+        self._active.remove(fault)
+        self._ended_ns[fault] = max(now_ns, fault.over_ns())
+        if not request.has_effect:
+            self.without_effect.append(fault)
+
+    def ends_ns(self, now_ns: int) -> dict[Mutation, int]:
+        """Return the end of each fault so far. For an active one, that is `now_ns`."""
+        return self._ended_ns | dict.fromkeys(self._active, now_ns)
