@@ -19,10 +19,11 @@ from simharness.cli.pytest_config import pytest_pythonpath
 from simharness.cli.stdio import guarded_stdout, print_error
 from simharness.simulator.plugins.plugin import Subcommand
 from simharness.simulator.plugins.registry import extension_plugins, names, plugin_with
+from simharness.support import own_package
 from simharness.support.errors import EngineAbort, InputError, OperationalError, RefusedError
 from simharness.support.interrupts import notes_of
 from simharness.support.process_state import ended_by_signals
-from simharness.support.safe_repr import describe_exception, printable, responsible_frame
+from simharness.support.safe_repr import describe_exception, is_under_test, printable, responsible_frame
 from simharness.support.stale_bytecode import ignore_stale_bytecode
 from simharness.support.version import VERSION
 
@@ -241,6 +242,12 @@ def _run_and_report_errors(argv: Sequence[str]) -> int:
             _report_refusal(argv, InputError(file=str(error.filename), field="(io)", rule=rule))
         else:
             _report_error(argv, error, {"message": printable(str(error))})
+    except Exception as error:
+        frame = responsible_frame(error)
+        if frame is None or frame.filename.startswith(own_package.PACKAGE) or not is_under_test(frame.filename):
+            raise  # our own defect, whose report needs the traceback
+        rule = f"`{frame.name}` raised {describe_exception(error)}"  # a fault's `describe`, say, or a hook
+        _report_refusal(argv, InputError(file=frame.filename, field=f"line {frame.lineno}", rule=rule))
     return BAD_INPUT
 
 

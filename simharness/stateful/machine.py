@@ -453,7 +453,7 @@ class SimulationMachine(RuleBasedStateMachine):
         draws = current_draws()
         cls = type(self)
         self.teardown = self._end_example  # type: ignore[method-assign]  # so a subclass need not call `super().teardown()`
-        if not hasattr(self, "_judge"):  # Hypothesis' own search would judge no assertion and no check
+        if "_judge" not in self.__dict__:  # Hypothesis' own search would judge no assertion and no check
             raise SettingError(
                 f"{self.name}: `run_state_machine_as_test` cannot judge a property. "
                 f"Let pytest collect the class, or call `{cls.__name__}.TestCase().runTest()`"

@@ -6,10 +6,13 @@ from pathlib import Path
 from typing import Literal
 
 import pytest
+from hypothesis.stateful import rule
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.cli.main import main
 from simharness.search.coverage.goals import EFFECT
+from simharness.search.coverage.vacuity import missed_goals
 from simharness.search.faults.milder_faults import milder_faults
 from simharness.search.judge_run import judge_first_run, run_example
 from simharness.simulator.plugins import fault_classes
@@ -85,6 +88,23 @@ class Commands(Cuts, frozen=True):
         return [sim.fault.GiveCommand(at_ns=self.at_ns, peer=self.peer, call="put")]
 
 
+class Recurs(Cuts, frozen=True):
+    def steps(self):
+        return [self]
+
+
+class Lazy(NodeFault, frozen=True):
+    def apply(self, node):
+        return (node.items.pop() for _ in range(3))
+
+
+class Misspelt(NodeFault, frozen=True):
+    def __post_init__(self):
+        raise AttributeError("typo")
+
+    def apply(self, node): ...
+
+
 class Maybe(NodeFault, frozen=True):
     has_effect: bool = False
 
@@ -137,6 +157,36 @@ def test_a_fault_without_an_effect_is_not_a_pass(tmp_path, monkeypatch):
     assert Idle.kind in result.requires
 
 
+def test_other_faults_do_not_hide_one_without_an_effect(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    result, _ = explore(machine(1, Idle, sim.fault.Restart, max_examples=15))
+    (message,) = missed_goals(result.goals)
+    assert message.startswith(f"the fault {Idle.kind} had no effect")
+
+
+class InjectsByHand(sim.SimulationMachine):
+    scenarios = sim.meshes(KEEPER, peers=1)
+    faults = sim.faults(Drop)
+
+    @rule()
+    def drop(self):
+        self.inject(Drop(at_ns=self.now_ns, peer="a", count=1))
+        raise AssertionError("in the rule")
+
+
+def test_the_failure_of_a_rule_that_injects_the_fault_is_saved(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    _, error = explore(InjectsByHand)
+    assert loads(emit(error.failure.scenario), KINDS).assertions[-1].injected[0].endswith(Drop.kind)
+
+
+def test_an_exception_in_the_class_is_bad_input(tmp_path, capsys):
+    file = tmp_path / "scenario.toml"
+    file.write_text(f'{BASE}mutations = [{{ at_ns = 1, kind = "{Misspelt.kind}", peer = "a" }}]')
+    assert main(["run", str(file), "--out", str(tmp_path / "out")]) == 2
+    assert "`__post_init__` raised AttributeError" in capsys.readouterr().err
+
+
 def test_a_fault_does_not_get_the_effect_of_a_later_one():
     scenario = scenario_with(Maybe(at_ns=MS, peer="a"), Maybe(at_ns=2 * MS, peer="a", has_effect=True))
     assert judge_first_run(run_example(scenario, KINDS), KINDS).counters[Maybe.kind] == 1
@@ -156,7 +206,9 @@ def test_steps_are_applied_and_count_as_one_fault():
         (Raises(at_ns=MS, peer="a"), "Raises.apply: raised AttributeError"),
         (Wipe(at_ns=MS, peer="a", duration_ns=MS, extra_ns=1), "Wipe.steps: .* be over within"),
         (Cuts(at_ns=MS, peer="a"), "Cuts.steps: one of these faults never ends"),
-        (Commands(at_ns=MS, peer="a"), "Commands.steps: .* is not a fault"),
+        (Commands(at_ns=MS, peer="a"), "Commands.steps: .* is not a built-in fault"),
+        (Recurs(at_ns=MS, peer="a"), "Recurs.steps: .* is not a built-in fault"),
+        (Lazy(at_ns=MS, peer="a"), "Lazy.apply: .* not generator"),
     ],
 )
 def test_a_wrong_effect_is_an_error_and_no_failure(fault, message):

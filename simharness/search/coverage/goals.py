@@ -42,6 +42,8 @@ class GoalKind(StrEnum):
     """The user's function names a leader."""
     EFFECT = auto()
     """Some fault has an effect."""
+    CUSTOM_EFFECT = auto()
+    """A kind of fault that the user has written has an effect, if it is injected at all."""
     INJECTED = auto()
     """The search injects a fault into a service test. Faults that the test injects itself do not count."""
     WORK = auto()

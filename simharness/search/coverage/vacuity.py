@@ -34,6 +34,7 @@ from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.plugins.fault_classes import fault_class, is_fault_kind
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.assertions import Assertion
+from simharness.simulator.scenario.faults.custom import CustomFault
 from simharness.simulator.scenario.faults.peers import PeerKill, PeerSlow, ProcessExit, ProcessSignal
 from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario.scenario import Scenario
@@ -68,6 +69,10 @@ _MESSAGES: Final[Mapping[str, str]] = {
         "Correct it, or remove it to have the leader guessed"
     ),
     GoalKind.EFFECT: "no fault had an effect in any example. Choose faults that hit what the hosts do, or run more examples",
+    GoalKind.CUSTOM_EFFECT: (
+        "the fault {} had no effect in any example: its `apply` returned False, or its peer was down. "
+        "Correct it, or run more examples"
+    ),
     GoalKind.PROGRAM: "no example met {}",
     GoalKind.WARNING: "{}",
 }
@@ -206,6 +211,9 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
     coverage = coverage_of(run.records, run.scenario)
     if EFFECT in goals:
         goals[EFFECT] = _has_effect(run, counters, coverage)
+        for fault in scenario_faults(run.records, run.scenario, coverage):
+            if isinstance(fault, CustomFault):  # built-in faults beside it must not hide that it does nothing
+                goals[Goal(GoalKind.CUSTOM_EFFECT, fault.kind)] = counters.get(fault.kind, 0) > 0
     add_goals(goals, coverage.goals)
     for assertion, verdict in zip(run.scenario.assertions, run.verdicts, strict=True):
         decided = _verdict_goal(assertion, run.scenario)

@@ -17,7 +17,7 @@ from simharness.services.guest.peer_channel import call, record
 from simharness.services.guest.rejections import raise_first, refuse_check
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import CountSentFaults, EndFault, FaultName, NameFault
-from simharness.simulator.scenario.faults.custom import FAULT_APPLIED
+from simharness.simulator.scenario.faults.custom import FAULT_APPLIED, has_effect
 
 _POLL_SECONDS: Final = 0.1
 
@@ -71,12 +71,12 @@ class CustomFaults:
 
     def apply(self, fault: ServiceFault, kind: str) -> None:
         """Apply a fault in the calling thread."""
-        has_effect = False  # a fault that raises excuses nothing from then on
+        is_disturbed = False  # a fault that raises excuses nothing from then on
         try:
-            has_effect = fault.apply(self._world) is not False
+            is_disturbed = has_effect(fault.apply(self._world))
         finally:
-            call(EndFault(kind, fault.peer, has_effect), NoneType)
-        if has_effect:
+            call(EndFault(kind, fault.peer, is_disturbed), NoneType)
+        if is_disturbed:
             record(FAULT_APPLIED, fault=kind, peer=fault.peer)
 
     def wait(self) -> None:

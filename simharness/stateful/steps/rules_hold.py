@@ -37,7 +37,7 @@ from simharness.support.process_state import side_effects_limited
 from simharness.support.safe_repr import describe_exception, responsible_frame, shown
 
 _REWRITE: Final = "Run the property again, and let it write a new file"
-_INJECTED_LINE: Final = re.compile(r"(\d{1,20}): (\w+)")
+_INJECTED_LINE: Final = re.compile(r"(\d{1,20}): (\S.*)")
 _LOCAL_FACTORIES: Final[dict[str, Callable[[], Any]]] = {}
 """The machines that cannot be imported, such as classes inside a test, by reference."""
 

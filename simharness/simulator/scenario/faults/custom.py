@@ -69,6 +69,17 @@ class CustomFault(PeerMutation, frozen=True, kw_only=True):
         return f"{words}: {', '.join(fields)}" if fields else words
 
 
+def has_effect(result: object) -> bool:
+    """Interpret what `apply` has returned.
+
+    Raises:
+        TypeError: For anything but a bool or None. A coroutine, for example, means that the body has not run.
+    """
+    if result is not None and not isinstance(result, bool):
+        raise TypeError(f"`apply` must return None, True or False, not {type(result).__name__}")
+    return result is not False
+
+
 class NodeFault(CustomFault, frozen=True, kw_only=True):
     """The base class of your own faults for hosts that derive from `sim.Node`. The host kind lists them in `accepts`.
 
