@@ -21,8 +21,8 @@ from typing import Any, Final, NamedTuple
 from simharness.cli import formatting
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.sweep_reproduction import reproduce, write_scenario
-from simharness.search.coverage.counters import ignored_counts, ignored_lines
 from simharness.search.coverage.goals import GoalKind
+from simharness.search.coverage.ignored import ignored_counts, ignored_lines
 from simharness.search.coverage.vacuity import missed_program_goals, why_inconclusive
 from simharness.search.determinism.process_comparison import Comparison
 from simharness.support.safe_repr import printable

@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 from typing import Final
 
-from simharness.search.coverage.counters import DECIDED, INCONCLUSIVE, ignored_counts
+from simharness.search.coverage.counters import DECIDED, INCONCLUSIVE
+from simharness.search.coverage.ignored import ignored_counts
 from simharness.search.coverage.vacuity import missed_counters, missed_program_goals, why_inconclusive
 from simharness.search.distinct_failures import is_expected
 from simharness.search.failure_paths import folder

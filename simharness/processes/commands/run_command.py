@@ -17,7 +17,7 @@ from simharness.processes.report.program_report import IGNORED_KINDS, ignored_er
 from simharness.processes.shared.interactions import INTERACTION
 from simharness.processes.shared.program_events import PROCESS_KINDS, PROGRAM_KIND, PROGRAM_WAITING, program_output
 from simharness.report.story.event_meaning import meaning_of
-from simharness.search.coverage.counters import ignored_lines
+from simharness.search.coverage.ignored import ignored_lines
 from simharness.simulator.bundle.files import write_file
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.disk.corruption import FILE_CORRUPTED

@@ -18,11 +18,12 @@ The counters are named as follows:
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from simharness.search.coverage.goals import Goals
+from simharness.search.coverage.ignored import IGNORED
 from simharness.search.faults.allowed import ENDS
 from simharness.search.faults.effects import Effects
 from simharness.simulator.engine.records import EventRecord, MutationRecord, Record
@@ -41,20 +42,7 @@ _FREE_FORM_PREFIXES: Final = ("drop:", "event:", "transition:")
 DECIDED: Final = "precondition:"
 INCONCLUSIVE: Final = "inconclusive:"
 """Prefixes of the counters of verdicts, which an assertion kind follows."""
-IGNORED: Final = "ignored:"
 BY_HAND: Final = "by_hand"
-
-
-def ignored_counts(counters: Mapping[str, int]) -> dict[str, int]:
-    """Return the counts of the errors that did not fail the test, without their prefix."""
-    return {
-        name.removeprefix(IGNORED): occurrences for name, occurrences in counters.items() if name.startswith(IGNORED)
-    }
-
-
-def ignored_lines(counts: Mapping[str, int]) -> list[str]:
-    """Return a line for each of the `ignored_counts`, the most frequent first."""
-    return [f"{counts[name]} x {name}" for name in sorted(counts, key=lambda name: (-counts[name], name))]
 
 
 def fixed_counters() -> tuple[str, ...]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from simharness.processes.faults.delays import Stall
-from simharness.search.coverage.counters import ignored_lines
+from simharness.search.coverage.ignored import ignored_lines
 from simharness.search.result_record import ResultRecord, SearchVerdict
 from simharness.services.fault_coverage import FaultCoverage
 from simharness.support.safe_repr import counted
