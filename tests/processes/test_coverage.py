@@ -57,7 +57,7 @@ def double(number):
 """
 RUN = """
 import sys
-from simharness.simulator.scenario.mutations import Stall
+from simharness.processes.faults.delays import Stall
 from tests.processes.executable.support import python, run
 config = {"entry": "node"} if sys.argv[1] == "program" else python("node.py")
 stall = Stall(at_ns=10**8, peer="a", duration_ns=2 * 10**8, delay_ns=1000, prob_ppm=10**6)
@@ -115,7 +115,7 @@ print("never")
 """
 RUN_WRITER = """
 import sys
-from simharness.simulator.scenario.mutations import DiskCrash
+from simharness.simulator.scenario.faults.disks import DiskCrash
 from tests.processes.executable.support import python, run
 config = {"entry": "writer"} if sys.argv[1] == "program" else python("writer.py")
 run({"a": config}, mutations=(DiskCrash(at_ns=0, peer="a", nth=1, duration_ns=10**15),))  # no restart
@@ -199,7 +199,7 @@ if __name__ == "__main__":
 PRINT_EVENTS = """
 import os, sys
 sys.path.insert(0, ".")
-from simharness.simulator.scenario.mutations import Stall
+from simharness.processes.faults.delays import Stall
 from tests.processes.executable.support import python, run
 config = {"entry": "sensitive:main"} if sys.argv[1] == "program" else python("sensitive.py")
 if sys.argv[1] == "cold executable":

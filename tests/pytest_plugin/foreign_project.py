@@ -41,7 +41,9 @@ def test_nothing_is_loaded():
     loaded = {name for name in sys.modules if name.startswith("simharness")}
     plugin = "simharness.pytest_plugin"
     bytecode = {plugin + ".current_bytecode", "simharness.support", "simharness.support.stale_bytecode"}
-    assert loaded - bytecode <= {"simharness", plugin, plugin + ".plain_imports", plugin + ".plugin", plugin + ".session_state"}
+    services = "simharness.services.pytest_plugin"
+    extension = {"simharness.support.own_package", "simharness.services", services, services + ".plugin", services + ".settings"}
+    assert loaded - bytecode - extension <= {"simharness", plugin, plugin + ".plain_imports", plugin + ".plugin", plugin + ".session_state"}
 
 def test_a_forked_process_is_terminated():
     child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(60,))

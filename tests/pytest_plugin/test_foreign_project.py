@@ -18,6 +18,11 @@ OUR_MODULES = {
     "simharness",
     *(f"simharness.pytest_plugin{name}" for name in ("", ".plain_imports", ".plugin", ".session_state")),
     *("simharness.pytest_plugin.current_bytecode", "simharness.support", "simharness.support.stale_bytecode"),
+    "simharness.support.own_package",
+    *(
+        f"simharness.services{name}"
+        for name in ("", ".pytest_plugin", ".pytest_plugin.plugin", ".pytest_plugin.settings")
+    ),
 }
 """The plugin imports these at the start of pytest."""
 SMALL_STANDARD_MODULES = {"hmac", "secrets"}
