@@ -43,7 +43,8 @@ def test_nothing_is_loaded():
     bytecode = {plugin + ".current_bytecode", "simharness.support", "simharness.support.stale_bytecode"}
     services = "simharness.services.pytest_plugin"
     extension = {"simharness.support.own_package", "simharness.services", services, services + ".plugin", services + ".settings"}
-    assert loaded - bytecode - extension <= {"simharness", plugin, plugin + ".plain_imports", plugin + ".plugin", plugin + ".session_state"}
+    loaded -= bytecode | extension
+    assert loaded <= {"simharness", plugin, plugin + ".plain_imports", plugin + ".plugin", plugin + ".session_state"}
 
 def test_a_forked_process_is_terminated():
     child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(60,))

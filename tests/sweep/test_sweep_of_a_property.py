@@ -37,7 +37,7 @@ TestBusy = Busy.TestCase
 _PLANNED = """
 from msgspec.structs import replace
 from simharness import EventCount, SimulationMachine, meshes
-from simharness.simulator.scenario.mutations import DiskFull, PeerKill
+from simharness.fault import DiskFull, PeerKill
 
 def with_faults(mesh):
     peer = mesh.peers[0].id
