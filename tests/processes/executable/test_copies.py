@@ -8,10 +8,10 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
+from simharness import fault
 from simharness.processes.executable.tracer_process import NotCopied, TracerConnection, tracer
 from simharness.processes.tracer.shared.client import TracerMessage
 from simharness.processes.tracer.shared.protocol import Boot, Reply, Stop, Turn
-from simharness.simulator.scenario import mutations as fault
 from tests.documents import ROOT
 from tests.processes.executable.support import python, run
 from tests.processes.executable.test_probes import SCRIPT as PROBES
@@ -119,7 +119,7 @@ BACK = fault.PeerResurrect(at_ns=4 * S, peer="a")
         (fault.PeerKill(**AT, keeps="nothing"), fault.DiskCorruption(**AT, duration_ns=S)),
         (fault.SlowDisk(**AT, delay_ns=S, duration_ns=2 * S), fault.PeerKill(at_ns=3 * S, peer="a"), BACK),
     ],
-    ids=lambda faults: fault.kind_of(faults[0]),
+    ids=lambda faults: faults[0].kind,
 )
 def test_a_branch_has_the_unsynced_changes(faults: tuple[fault.Mutation, ...]) -> None:
     """The second snapshot comes after the fault. After a power cut, the machine is down then."""

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 import simharness as sim
-from simharness.simulator.scenario import mutations as fault
+from simharness import fault
 from tests.processes.apps import either_kind
 from tests.processes.executable.support import python, run, shell
 from tests.processes.running import MS, S
@@ -46,7 +46,7 @@ def settings(request: pytest.FixtureRequest) -> Any:
         ((fault.SlowDisk(**LASTS, delay_ns=500 * MS),), ["sync is late"]),
         ((fault.DiskCrash(at_ns=0, peer="a", nth=4, duration_ns=S),), [AFTER_POWER_CUT]),
     ],
-    ids=lambda value: fault.kind_of(value[0]) if value and isinstance(value, tuple) else "",
+    ids=lambda value: value[0].kind if value and isinstance(value, tuple) else "",
 )
 def test_a_fault_of_the_machine(settings: Any, faults: tuple[fault.Mutation, ...], lines: list[str]) -> None:
     ran = run({"a": settings("watch"), "b": shell("true")}, mutations=faults, seconds=4)

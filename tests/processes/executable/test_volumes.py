@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from simharness.simulator.scenario import mutations as fault
+from simharness import fault
 from simharness.support.errors import InputError, OutsideError
 from tests.documents import ROOT
 from tests.processes.executable.support import python, run, scenario_of, shell
