@@ -39,7 +39,7 @@ _FREE_REQUESTS: Final = (
     "visit",
     "visited_lines",
     "is_debugger_due",
-    "enter_debugger",
+    "stop_time",
     "measured_packages",
     "arc",
     "explain_listing",
@@ -76,13 +76,13 @@ class PythonGuests:
             self.begin_command,
             self.reason,
             self.now_ns,
+            self.stop_time,
             self.random_state,
             self.event,
             self.statement,
             self.mute,
             self.explain_listing,
             self.look_for,
-            self.enter_debugger,
             self.is_debugger_due,
             self.ask_engine,
             self.debugger_answer,
@@ -139,6 +139,12 @@ class PythonGuests:
         """Request: return the monotonic time, which a thread uses to notice that it is spinning."""
         return self._machine.scheduler.now_ns
 
+    def stop_time(self, thread: Thread, is_stopped: bool) -> bool:
+        """Request: set `Thread.is_time_stopped`, and return its old value."""
+        was_stopped = thread.is_time_stopped
+        thread.is_time_stopped = is_stopped
+        return was_stopped
+
     def random_state(self, thread: Thread, address: int, size: int) -> None:
         """Request: `reseed` may overwrite this memory. A size of 0 withdraws the permission."""
         thread.process.random_state = range(address, address + size)
@@ -175,12 +181,6 @@ class PythonGuests:
         return was_muted
 
     # --- the debugger ----------------------------------------------------------------------------------------------------
-
-    def enter_debugger(self, thread: Thread, is_inside: bool) -> bool:
-        """Request: set `Thread.is_in_debugger`, and return its old value."""
-        was_inside = thread.is_in_debugger
-        thread.is_in_debugger = is_inside
-        return was_inside
 
     def is_debugger_due(self, _thread: Thread) -> bool:
         """Request: return whether the virtual time given to `run --debug` has been reached."""

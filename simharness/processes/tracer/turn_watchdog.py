@@ -78,7 +78,7 @@ class TurnWatchdog:
         """
         machine = self._running_machine
         thread = None if machine is None else machine.scheduler.running
-        if thread is None or not thread.is_in_debugger:
+        if thread is None or not thread.is_time_stopped:
             self._seconds_in_turn += 1
         if machine is None:
             return

@@ -76,11 +76,11 @@ def _muted() -> Iterator[None]:
 @contextmanager
 def _time_stopped() -> Iterator[None]:
     """Stop virtual time and preemption while this thread runs the debugger."""
-    was_inside = request("enter_debugger", True)
+    was_stopped = request("stop_time", True)
     try:
         yield
     finally:
-        request("enter_debugger", was_inside)
+        request("stop_time", was_stopped)
 
 
 def _ask_engine(message: DebuggerRequest) -> DebuggerAnswer:
