@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from tests.processes.executable.support import python, run
+from simharness.processes.tracer.shared import site_hook
+from tests.processes.executable.support import python, run, shell
 from tests.processes.executable.test_copies import ColdRun
 
 pytestmark = pytest.mark.slow
@@ -101,3 +102,15 @@ def test_a_child_is_warm_even_if_its_template_was_evicted() -> None:
     """Otherwise a run would depend on earlier runs."""
     others = {f"p{number}": python("-c", "", env={"NUMBER": str(number)}) for number in range(16)}
     assert run({"a": launcher("", change="time.sleep(1)"), **others}).printed() == ["True", " 0 []"]
+
+
+def test_our_own_imports_take_no_virtual_time_in_a_cold_child(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise, a change to our modules would change the digests of saved scenarios."""
+    code = 'import sys, time; print(time.time_ns(), hash(object())); print("ftplib" in sys.modules)'
+    peer = shell(f"{sys.executable} -c '{code}'; true")
+    monkeypatch.setattr(site_hook, "describe", site_hook.describe.__wrapped__)
+    usual = run({"a": peer}).printed()
+    more_imports = site_hook._ATTACH_CODE.replace("import PythonProcess", "import PythonProcess; import ftplib")
+    monkeypatch.setattr(site_hook, "_ATTACH_CODE", more_imports)
+    assert usual[1] == "False"
+    assert run({"a": peer}).printed() == [usual[0], "True"]
