@@ -136,6 +136,38 @@ def test_a_fault_by_hand_and_mistakes(folder: Path) -> None:
     assert "Wrong: a scenario file cannot hold the field `share`" in output
 
 
+OVERLAPPING_TESTS = """
+import time
+from urllib.request import urlopen
+
+import simharness as sim
+
+system = sim.system(api=sim.service("python server.py", ready=80))
+
+class Look(sim.fault.ServiceFault):
+    is_idle: bool = True
+
+    def apply(self, world):
+        time.sleep(10 if self.is_idle else 1)
+        return not self.is_idle
+
+@sim.test(system)
+def test_overlap(world):
+    with world.faults(Look, sim.fault.Restart):
+        time.sleep(2)
+        world.inject(Look(peer="api", is_idle=False))
+        world.eventually(lambda: urlopen("http://api/").read())
+    assert len(world.events("FaultApplied")) == 1
+"""
+
+
+@pytest.mark.slow
+def test_a_fault_by_hand_does_not_hide_that_those_of_the_search_do_nothing(folder: Path) -> None:
+    folder.joinpath("tests/test_api.py").write_text(OVERLAPPING_TESTS)
+    output = run_pytest(folder, "--sim-examples=12", *OPTIONS).stdout
+    assert "the fault tests/test_api.py:Look had no effect" in output, output
+
+
 SYMPTOM_SERVER = """
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from threading import Thread

@@ -64,7 +64,7 @@ def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
         )
         if isinstance(mutation, CustomFault):  # it lasts at least until its `apply` has returned
             returns = (event for event in trace.of_kind(FAULT_APPLIED) if event.event == mutation.applied_event())
-            returned_ns = next((event.at_ns for event in returns if event.at_ns >= span.start_ns), span.end_ns)
+            returned_ns = next((event.at_ns for event in returns), span.end_ns)
             span = span._replace(end_ns=max(span.end_ns, returned_ns), is_instant=False)
         faults.append(span)
     return faults

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from difflib import get_close_matches
 from typing import Final
 
-from simharness.search.coverage.counters import BY_HAND, RunCoverage, coverage_of, scenario_faults
+from simharness.search.coverage.counters import BY_HAND, coverage_of, scenario_faults
 from simharness.search.coverage.goals import CLAIM, EFFECT, INJECTED, WORK, Goal, GoalKind, Goals
 from simharness.search.declared_assertions import Declared
 from simharness.search.faults.allowed import ENDS, Faults
@@ -34,9 +34,9 @@ from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.plugins.fault_classes import fault_class, is_fault_kind
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.faults.custom import CustomFault
+from simharness.simulator.scenario.faults.custom import FAULT_APPLIED, CustomFault
 from simharness.simulator.scenario.faults.peers import PeerKill, PeerSlow, ProcessExit, ProcessSignal
-from simharness.simulator.scenario.mutations import kind_of
+from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario
 
 _FAULTS_WITH_HIDDEN_EFFECTS: Final = (PeerKill, PeerSlow, ProcessExit, ProcessSignal)
@@ -210,10 +210,9 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
     goals = {**declared, CLAIM: bool(run.verdicts) or declared.get(CLAIM, False)}
     coverage = coverage_of(run.records, run.scenario)
     if EFFECT in goals:
-        goals[EFFECT] = _has_effect(run, counters, coverage)
-        for fault in scenario_faults(run.records, run.scenario, coverage):
-            if isinstance(fault, CustomFault):  # built-in faults beside it must not hide that it does nothing
-                goals[Goal(GoalKind.CUSTOM_EFFECT, fault.kind)] = counters.get(fault.kind, 0) > 0
+        faults = scenario_faults(run.records, run.scenario, coverage)
+        goals[EFFECT] = _has_effect(faults, counters)
+        add_goals(goals, _goals_of_custom_faults(faults, run))
     add_goals(goals, coverage.goals)
     for assertion, verdict in zip(run.scenario.assertions, run.verdicts, strict=True):
         decided = _verdict_goal(assertion, run.scenario)
@@ -227,14 +226,22 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
     return goals
 
 
-def _has_effect(run: Run, counters: Mapping[str, int], coverage: RunCoverage) -> bool:
+def _has_effect(faults: Iterable[Mutation], counters: Mapping[str, int]) -> bool:
     """Return whether one of the scenario's faults had an effect, ignoring those that a test injects itself."""
     effective = sum(number for name, number in counters.items() if is_fault_kind(name) and name not in ENDS)
     if effective > counters.get(BY_HAND, 0):
         return True
-    return any(
-        isinstance(fault, _FAULTS_WITH_HIDDEN_EFFECTS) for fault in scenario_faults(run.records, run.scenario, coverage)
-    )
+    return any(isinstance(fault, _FAULTS_WITH_HIDDEN_EFFECTS) for fault in faults)
+
+
+def _goals_of_custom_faults(faults: Iterable[Mutation], run: Run) -> Goals:
+    """Return whether each of the user's fault classes had an effect, so that no other fault can hide an idle one."""
+    goals: Goals = {}
+    for fault in faults:
+        if isinstance(fault, CustomFault):
+            has_effect = any(event.event == fault.applied_event() for event in run.trace.of_kind(FAULT_APPLIED))
+            add_goals(goals, {Goal(GoalKind.CUSTOM_EFFECT, fault.kind): has_effect})
+    return goals
 
 
 def _goals_of_history(run: Run) -> Goals:

@@ -8,16 +8,16 @@ import socket
 import sys
 import threading
 from types import NoneType
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from simharness.processes.guest.unmocked import sleep
-from simharness.services.guest.peer_channel import call, record
+from simharness.services.guest.peer_channel import call
 from simharness.services.guest.rejections import raise_first, refuse_check
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import CountSentFaults, EndFault, FaultName, NameFault
-from simharness.simulator.scenario.faults.custom import FAULT_APPLIED, has_effect
+from simharness.simulator.scenario.faults.custom import has_effect
 
 _POLL_SECONDS: Final = 0.1
 
@@ -60,24 +60,22 @@ class CustomFaults:
         while True:
             datagram = inbox.recv(65_536)
             try:
-                table = json.loads(datagram)
-                cls = self._classes[table["kind"]]
                 if not self._errors:  # a failed fault may have left the system broken
-                    self.apply(msgspec.convert(table | {"kind": cls.kind}, cls), table["kind"])
+                    self.apply(json.loads(datagram))
             except BaseException as error:  # noqa: BLE001  # `raise_error` raises it again
                 error.add_note("Raised by a fault's `apply`, not by the test function.")
                 self._errors.append(error)
             self._finished_count += 1
 
-    def apply(self, fault: ServiceFault, kind: str) -> None:
-        """Apply a fault in the calling thread."""
+    def apply(self, table: dict[str, Any]) -> None:
+        """Apply a fault in the calling thread. `table` has the kind and the time that the orchestrator knows."""
+        cls = self._classes[table["kind"]]
+        fault = msgspec.convert(table | {"kind": cls.kind}, cls)
         is_disturbed = False  # a fault that raises excuses nothing from then on
         try:
             is_disturbed = has_effect(fault.apply(self._world))
         finally:
-            call(EndFault(kind, fault.peer, is_disturbed), NoneType)
-        if is_disturbed:
-            record(FAULT_APPLIED, fault=kind, peer=fault.peer)
+            call(EndFault(table, is_disturbed), NoneType)
 
     def wait(self) -> None:
         """Wait until the thread has applied all faults that are due, and raise the exception of any that failed."""

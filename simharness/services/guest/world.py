@@ -61,6 +61,7 @@ from simharness.services.shared.world_requests import (
     GetOutput,
     HasDeadWorkers,
     Inject,
+    Injection,
     StartsPeer,
     StopsPeer,
 )
@@ -554,16 +555,17 @@ class World:
             >>> assert urlopen("http://api:8000").status == 200  # slowly
         """
         for mutation in faults_on_replicas(fault, self._system):
-            kind = self._kind_of(type(mutation))
+            table = as_table(mutation) | {"kind": self._kind_of(type(mutation))}
             if isinstance(mutation, Cut) and self._has_open_block:
                 refuse(mutation, "", _OVERLAP_ERROR)
             if isinstance(mutation, PeerKill | ProcessExit | Restart | DiskCorruption) and not kills_child(mutation):
                 self._protect_shutdowns(mutation)
-            for field, rule in call(Inject(as_table(mutation) | {"kind": kind}), list[tuple[str, str]]):
+            injection: Injection = call(Inject(table), Injection)
+            for field, rule in injection.mistakes:
                 refuse(mutation, field, rule)
             self._follow(mutation)
             if isinstance(mutation, ServiceFault):
-                self._custom_faults.apply(mutation, kind)
+                self._custom_faults.apply(table | {"at_ns": injection.at_ns})
 
     def _kind_of(self, cls: type[Mutation]) -> str:
         return self._custom_faults.kind_of(cls) if issubclass(cls, ServiceFault) else cls.kind

@@ -2,7 +2,7 @@
 
 from simharness.processes.shared.program_events import Symptom
 from simharness.services.shared.service_fault import ServiceFault
-from simharness.services.shared.world_requests import EndFault, FaultName, NameFault
+from simharness.services.shared.world_requests import FaultName, NameFault
 from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario_files.custom_faults import check_fault_class
@@ -23,7 +23,7 @@ class CustomFaultSender:
         """The UDP port on which the test peer receives faults."""
         self._by_hand: list[Mutation] = []
         self._active: list[ServiceFault] = []
-        """The faults whose `apply` is running or waiting, oldest first."""
+        """The faults whose `apply` is running or waiting."""
         self._ended_ns: dict[Mutation, int] = {}
         self.sent_count = 0
         self.without_effect: list[Mutation] = []
@@ -68,12 +68,11 @@ class CustomFaultSender:
         self._active.append(fault)
         return self._port
 
-    def end(self, request: EndFault, now_ns: int) -> None:
-        """End the oldest active fault with this kind and peer."""
-        fault = next(fault for fault in self._active if (fault.kind, fault.peer) == (request.kind, request.peer))
+    def end(self, fault: ServiceFault, now_ns: int, *, has_effect: bool) -> None:
+        """Note that `apply` of an active fault has ended."""
         self._active.remove(fault)
         self._ended_ns[fault] = max(now_ns, fault.over_ns())
-        if not request.has_effect:
+        if not has_effect:
             self.without_effect.append(fault)
 
     def ends_ns(self, now_ns: int) -> dict[Mutation, int]:

@@ -80,10 +80,18 @@ class GetEvents(WorldCall, frozen=True):
 
 
 class Inject(WorldCall, frozen=True):
-    """Applies a fault now, unless it has mistakes. The reply lists them, each as a field and the rule that it breaks."""
+    """Applies a fault now, unless it has mistakes. The reply is an `Injection`."""
 
     fault: dict[str, Any]
     """As `as_table` gives it."""
+
+
+class Injection(msgspec.Struct, frozen=True):
+    """The reply to `Inject`."""
+
+    at_ns: int
+    mistakes: list[tuple[str, str]]
+    """Each is a field and the rule that it breaks."""
 
 
 class NameFault(WorldCall, frozen=True):
@@ -105,8 +113,8 @@ class FaultName(msgspec.Struct, frozen=True):
 class EndFault(WorldCall, frozen=True):
     """Says that `apply` of one of the user's faults has ended, and whether it has disturbed the system."""
 
-    kind: str
-    peer: str
+    fault: dict[str, Any]
+    """As `as_table` gives it in the engine's process."""
     has_effect: bool
 
 

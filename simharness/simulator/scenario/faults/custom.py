@@ -19,10 +19,9 @@ from simharness.simulator.scenario.mutations import (
     PeerMutation,
     as_table,
 )
-from simharness.support.units import U64_MAX
 
 FAULT_APPLIED: Final = "FaultApplied"
-"""A user's `apply` has returned, and did not return False. `fault` is its kind, and `peer` its target."""
+"""A user's `apply` has returned, and did not return False. `fault`, `peer` and `due_ns` are its kind, target and `at_ns`."""
 
 
 class CustomFault(PeerMutation, frozen=True, kw_only=True):
@@ -49,16 +48,13 @@ class CustomFault(PeerMutation, frozen=True, kw_only=True):
         return cls.drawn_from
 
     def applied_event(self) -> dict[str, Any]:
-        """Return the event that says that the fault has changed something."""
-        return {"kind": FAULT_APPLIED, "fault": self.kind, "peer": self.peer}
+        """Return the event that says that this fault has changed something."""
+        return {"kind": FAULT_APPLIED, "fault": self.kind, "peer": self.peer, "due_ns": self.at_ns}
 
     def count_effects(self, evidence: Evidence, /) -> int:
-        """Count how often such a fault has changed something at this peer, until the next one there."""
+        """Return 1 if the fault has changed something."""
         event = self.applied_event()
-        others = [other for other in evidence.mutations if isinstance(other, CustomFault)]
-        next_ns = [other.at_ns for other in others if other.applied_event() == event and other.at_ns > self.at_ns]
-        period = range(self.at_ns, min(next_ns, default=U64_MAX))
-        return sum(record.event == event for record in evidence.events if record.virtual_time_ns in period)
+        return int(any(record.event == event for record in evidence.events))
 
     def describe(self) -> str:
         """Return the words of the class's name, and its own fields, as in `evict cache: entries 2`."""
@@ -99,7 +95,7 @@ class NodeFault(CustomFault, frozen=True, kw_only=True):
         >>> LOGGER = sim.JsonKind("example:LOGGER", Logger)
         >>> LOGGER.accepts += (Forget,)
         >>> show(LOGGER, Forget(at_ns=100 * MS, peer="a", entries=2))
-        100 ms, a: {'kind': 'FaultApplied', 'fault': 'example:Forget', 'peer': 'a'}
+        100 ms, a: {'kind': 'FaultApplied', 'fault': 'example:Forget', 'peer': 'a', 'due_ns': 100000000}
     """
 
     follows_events = True
