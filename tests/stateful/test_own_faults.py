@@ -312,9 +312,11 @@ def test_other_processes_find_a_class_in_a_folder_of_tests(tmp_path: Path):
     assert run_process(tmp_path, "run", str(file), "--out", "again").returncode == 1
     events = "events.ndjson"
     assert tmp_path.joinpath("again", events).read_bytes() == file.with_name("bundle").joinpath(events).read_bytes()
-    sweep = run_process(tmp_path, "sweep", "tests/test_flag.py::Holds", "--seeds", "0..8", "--jobs", "2", "--json")
-    assert sweep.returncode == 1, sweep.stderr
-    assert "tests/test_flag.py:Break" in json.dumps(json.loads(sweep.stdout))
+    for seeds in ("0..8", "0..9"):  # the second sweep reads the rows of the first
+        options = ("--seeds", seeds, "--jobs", "2", "--json", "--out", "rows.ndjson")
+        sweep = run_process(tmp_path, "sweep", "tests/test_flag.py::Holds", *options)
+        assert sweep.returncode == 1, sweep.stderr
+        assert "tests/test_flag.py:Break" in json.dumps(json.loads(sweep.stdout))
 
     module.write_text("open('imported', 'w')")
     evaluation = run_process(tmp_path, "eval", "again")

@@ -82,7 +82,7 @@ class Goal(NamedTuple):
 Goals = dict[Goal, bool]
 """Whether each goal is reached."""
 
-KEY_PATTERN: Final = "^[a-z]+:"
+KEY_PATTERN: Final = "^[a-z_]+:"
 CLAIM: Final = Goal(GoalKind.CLAIM)
 EFFECT: Final = Goal(GoalKind.EFFECT)
 INJECTED: Final = Goal(GoalKind.INJECTED)
