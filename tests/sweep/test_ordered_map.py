@@ -14,6 +14,7 @@ from uuid import uuid4
 import pytest
 
 from simharness.support.errors import InputError, OperationalError, RefusedError
+from simharness.support.worker_process import WorkerProcess
 from simharness.sweep.ordered_map import ordered_map
 from simharness.sweep.task import RunId
 from tests.cli.support import HOLDS, Terminal, command, environment
@@ -106,6 +107,19 @@ def test_the_results_before_a_lost_worker_are_yielded() -> None:
     assert next(results) == 0
     with pytest.raises(OperationalError, match="in the run of 1"):
         next(results)
+
+
+def test_ctrl_c_in_the_middle_of_a_reply_ends_the_worker(monkeypatch: pytest.MonkeyPatch) -> None:
+    interrupted: list[WorkerProcess] = []
+
+    def answer(worker: WorkerProcess) -> bytes:
+        interrupted.append(worker)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(WorkerProcess, "answer", answer)
+    with pytest.raises(KeyboardInterrupt):
+        list(ordered_map(abs, iter([1]), 1))
+    assert [worker.is_alive for worker in interrupted] == [False]
 
 
 @on_linux
