@@ -56,9 +56,8 @@ class Pace:
         position = stats.list_progress()
         list_s = position.examples_left * example_s if position else 0
 
-        if search_s is None or (
-            position and position.ends_search and list_s < search_s
-        ):  # the search ends with its list
+        ends_with_list = position is not None and position.ends_search
+        if search_s is None or (ends_with_list and list_s < search_s):
             return f"about {_format_duration(list_s)} left" if list_s else ""
         text = f"about {_format_duration(search_s)} left"
         if list_s:

@@ -5,7 +5,7 @@ program fails", which cites the first. That is often a harmless lost connection 
 the bug shows only later. So a report begins with the first error that no fault explains.
 
 An error counts as *explained* if it is an outage error soon after a fault that can cause it, by the
-rules of `faults/outages.py`. We assume that all peers talk to each other, and ignore disk corruption.
+rules of `processes/outages.py`. We assume that all peers talk to each other, and ignore disk corruption.
 This is a guess, so it changes only the report, and never the stored verdict.
 """
 
