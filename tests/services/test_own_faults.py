@@ -146,6 +146,7 @@ system = sim.system(api=sim.service("python server.py", ready=80))
 
 class Look(sim.fault.ServiceFault):
     is_idle: bool = True
+    masked_in_events: str = "0x7fffffffe000"
 
     def apply(self, world):
         time.sleep(10 if self.is_idle else 1)

@@ -75,7 +75,7 @@ class CustomFaults:
         try:
             is_disturbed = has_effect(fault.apply(self._world))
         finally:
-            call(EndFault(table, is_disturbed), NoneType)
+            call(EndFault(table["kind"], fault.peer, fault.at_ns, is_disturbed), NoneType)
 
     def wait(self) -> None:
         """Wait until the thread has applied all faults that are due, and raise the exception of any that failed."""

@@ -2,7 +2,7 @@
 
 from simharness.processes.shared.program_events import Symptom
 from simharness.services.shared.service_fault import ServiceFault
-from simharness.services.shared.world_requests import FaultName, NameFault
+from simharness.services.shared.world_requests import EndFault, FaultName, NameFault
 from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario_files.custom_faults import check_fault_class
@@ -13,8 +13,9 @@ from simharness.support.errors import EngineAbort, InputError
 class CustomFaultSender:
     """Knows which classes the test has named in one run, and what has become of their faults.
 
-    A fault of the search is sent to the test peer when it is due. `world.inject` applies its fault itself.
-    Both end with an `EndFault`.
+    The engine passes every fault to `begin` when it is due. A fault of the search is then sent to the test peer.
+    A fault of `world.inject` is not, because that call applies it. Both end with an `EndFault`, which names the fault
+    by its kind, its peer and its time.
     """
 
     def __init__(self) -> None:
@@ -53,8 +54,8 @@ class CustomFaultSender:
             self._by_hand.append(fault)
             self._active.append(fault)
 
-    def port_for(self, fault: ServiceFault) -> int | None:
-        """Count a fault that is due, and return its port. Return None if the test applies the fault itself.
+    def begin(self, fault: ServiceFault) -> int | None:
+        """Activate a fault that is due, and return the port to send it to. Return None if the test applies the fault itself.
 
         Raises:
             EngineAbort: If the test has not named the class, so that nothing would apply the fault.
@@ -68,12 +69,15 @@ class CustomFaultSender:
         self._active.append(fault)
         return self._port
 
-    def end(self, fault: ServiceFault, now_ns: int, *, has_effect: bool) -> None:
-        """Note that `apply` of an active fault has ended."""
+    def end(self, request: EndFault, now_ns: int) -> ServiceFault:
+        """Note that `apply` of an active fault has ended, and return that fault."""
+        identity = (request.kind, request.peer, request.at_ns)
+        fault = next(fault for fault in self._active if (fault.kind, fault.peer, fault.at_ns) == identity)
         self._active.remove(fault)
         self._ended_ns[fault] = max(now_ns, fault.over_ns())
-        if not has_effect:
+        if not request.has_effect:
             self.without_effect.append(fault)
+        return fault
 
     def ends_ns(self, now_ns: int) -> dict[Mutation, int]:
         """Return the end of each fault so far. For an active one, that is `now_ns`."""

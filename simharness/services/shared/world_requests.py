@@ -111,10 +111,14 @@ class FaultName(msgspec.Struct, frozen=True):
 
 
 class EndFault(WorldCall, frozen=True):
-    """Says that `apply` of one of the user's faults has ended, and whether it has disturbed the system."""
+    """Says that `apply` of one of the user's faults has ended, and whether it has disturbed the system.
 
-    fault: dict[str, Any]
-    """As `as_table` gives it in the engine's process."""
+    It omits the fault's own fields. Requests travel as events, in which strings that look like addresses are masked.
+    """
+
+    kind: str
+    peer: str
+    at_ns: int
     has_effect: bool
 
 

@@ -48,7 +48,7 @@ class CustomFault(PeerMutation, frozen=True, kw_only=True):
         return cls.drawn_from
 
     def applied_event(self) -> dict[str, Any]:
-        """Return the event that says that this fault has changed something."""
+        """Return the event that says that this fault has changed something. Readers compare it whole to find the fault."""
         return {"kind": FAULT_APPLIED, "fault": self.kind, "peer": self.peer, "due_ns": self.at_ns}
 
     def count_effects(self, evidence: Evidence, /) -> int:
