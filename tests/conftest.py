@@ -26,6 +26,9 @@ _FINISHED = [
     ROOT / "tests" / part
     for part in (
         "simulator/bundle",
+        "cli/test_patched_project.py",
+        "processes/test_debugger.py",
+        "search/test_known_failures.py",
         "live",
         "simulator/network",
         "search/shrink",

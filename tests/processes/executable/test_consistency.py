@@ -224,7 +224,8 @@ def test_a_second_session_shows_all_known_findings(bank: Path) -> None:
 
 
 @needs("postgres", packages=("psycopg",))
-@pytest.mark.parametrize("handler", ["unique", *map(at_night, ("row_lock", "optimistic", "serializable", "outbox"))])
+@pytest.mark.nightly
+@pytest.mark.parametrize("handler", ["unique", "row_lock", "optimistic", "serializable", "outbox"])
 def test_a_correct_handler_has_no_alarm(bank: Path, handler: str) -> None:
     record, text = search(bank, f"test_postgres[{handler}]")
     assert (record["verdict"], "Ran all" in text) == ("Pass", True), text
