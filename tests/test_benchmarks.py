@@ -1,13 +1,10 @@
 """Each benchmark runs at its smallest size; nothing is said here about time."""
 
-from pathlib import Path
-
 import pytest
 from msgspec.structs import replace
 
 from simharness.systems.swim.config import Bug
 from tests.benchmarks.__main__ import BENCHMARKS
-from tests.benchmarks.existing_suites import Result, read_results
 from tests.benchmarks.false_deaths import disturbed, mistakes
 from tests.benchmarks.measuring import Scale
 from tests.benchmarks.textbook.outcomes import Cause, Failure, Outcome, Search, Variant, outcome_of
@@ -33,27 +30,6 @@ def test_missed_deaths_are_counted() -> None:
     assert mistakes(scenario) == ([], [])
     cut_short = replace(scenario, duration_ns=scenario.mutations[-1].at_ns)
     assert len(mistakes(cut_short).missed_deaths) == len(scenario.peers) - 1
-
-
-def test_outcomes_of_a_suite_are_read(tmp_path: Path) -> None:
-    """A test that is not simulated must not count as the same outcome as one that fails outside."""
-    report = tmp_path / "report.xml"
-    report.write_text("""<testsuite>
-        <testcase classname="a" name="passes" time="0.5"><system-out>text</system-out></testcase>
-        <testcase classname="b" name="passes"><failure message="assert 0"/></testcase>
-        <testcase classname="a" name="teardown"><error message="OSError"/><skipped message="later"/></testcase>
-        <testcase classname="a" name="skips"><skipped type="pytest.skip" message="Windows"/></testcase>
-        <testcase classname="a" name="xfails"><skipped type="pytest.xfail" message="known"/></testcase>
-        <testcase classname="a" name="hangs"><failure message="not simulated: it hangs"/></testcase>
-    </testsuite>""")
-    assert read_results(report) == {
-        "a::passes": Result("passed", "", 0.5),
-        "b::passes": Result("failed", "assert 0", 0),
-        "a::teardown": Result("failed", "OSError", 0),
-        "a::skips": Result("skipped", "Windows", 0),
-        "a::xfails": Result("xfailed", "known", 0),
-        "a::hangs": Result("not simulated", "not simulated: it hangs", 0),
-    }
 
 
 @pytest.mark.parametrize(

@@ -13,9 +13,8 @@ import pytest
 
 from properties.real.entries import read_entries
 from simharness.cli.main import build_parser
-from tests.benchmarks import presets, snapshots
+from tests.benchmarks import presets
 from tests.documents import ROOT, block
-from tests.fuzz.readers import READERS
 
 SCRIPTS: Final = sorted(path for path in ROOT.joinpath(".ci").iterdir() if path.is_file())
 WORKFLOWS: Final = sorted(ROOT.glob(".github/workflows/*.yml"))
@@ -23,8 +22,10 @@ STAND_IN: Final = """#!/bin/sh
 line=$(printf "'%s' " "${0##*/}" "$@" | tr '\\n' ' ')
 echo "$line" >> "$PLAYED"
 if test "$1 $2" = "-m venv"; then mkdir -p "$4/bin" && ln -sf "$0" "$4/bin/pip"; fi
-case "$PYTHONHASHSEED" in
-    "$WRONG") echo '{"digest": "bad"}' ;;
+case "${0##*/} $WRONG $PATH" in
+    "pytest skips "*) echo "3 skipped in 0.1s" ;;
+    "pytest "*) echo "3 passed in 0.1s" ;;
+    "simharness digest "*/.venv-ci/3.12/*) echo '{"digest": "bad"}' ;;
     *) echo '{"digest": "900d"}' ;;
 esac
 test "${0##*/}" != "$WRONG"
@@ -34,7 +35,10 @@ TOOLS: Final = ("python", "python3", "pytest", "simharness", "ruff", "uv", "cmp"
 
 
 class Played:
-    """One run of a script in which every program only records its call. `wrong` is a hash seed or a program that fails."""
+    """One run of a script in which every program only records its call.
+
+    `wrong` is a program that fails, `skips` if pytest skips all tests, or `digest` if Python 3.12 gives another digest.
+    """
 
     def __init__(self, root: Path, script: str, *arguments: str, wrong: str = "none") -> None:
         programs = root.joinpath("bin")
@@ -43,7 +47,7 @@ class Played:
         for name in ("tests", "pyproject.toml"):
             root.joinpath(name).symlink_to(ROOT.joinpath(name))
         tools = [programs / tool for tool in (*TOOLS, *(f"python{version}" for version in VERSIONS))]
-        for place in (*tools, *(root / ".ci" / name for name in ("without_systems", "arm64"))):
+        for place in (*tools, root / ".ci/arm64"):
             place.write_text(STAND_IN, encoding="utf-8")
             place.chmod(0o755)
         played = root.joinpath("played")
@@ -152,12 +156,10 @@ def test_the_on_demand_jobs_cover_every_seed_bug_and_preset(tmp_path: Path) -> N
     assert {args.system for args in asked if args.command == "bugs"} == {
         line.split()[0] for line in planted.splitlines()
     }
-    for job, parts in {"readers": READERS, "presets": presets.NAMES, "snapshots": snapshots.SYSTEMS}.items():
-        assert re.findall(rf"== {job}-(\w+):", lane.outcome.stdout) == [*parts]
+    assert re.findall(r"== presets-(\w+):", lane.outcome.stdout) == [*presets.NAMES]
     assert "training" in [args.target for args in sweeps]
     assert selected_markers(lane) == {""}
     assert ["lowest-direct" in words for words in lane.of("uv")] == [True, True]
-    assert lane.of("without_systems")
 
 
 def list_steps(script: str, *names: str) -> list[str]:
@@ -181,13 +183,21 @@ def test_names_narrow_the_list() -> None:
 
 
 def test_a_lane_goes_on_after_another_digest(tmp_path: Path) -> None:
-    """The step ends at once and names the cause. The next step runs at the asked size, in the same environment."""
-    lane = Played(tmp_path, "on_demand", "--percent", "1", "hash_seeds", "training", wrong="4242")
+    """The step ends at once and names the cause. The next step runs at the asked size, and reuses an environment."""
+    lane = Played(tmp_path, "nightly", "--percent", "1", "pythons-3.12-core", "pythons-3.13-core", wrong="digest")
     assert lane.outcome.returncode == 1
-    assert "PYTHONHASHSEED=4242 changes what a run does" in lane.outcome.stderr
-    assert lane.outcome.stdout.endswith("== failed: hash_seeds\n")
-    assert lane.of("simharness")[3:] == [["sweep", "training", "--seeds", "0..5"]]
-    assert len(lane.of("pip")) == 1
+    assert "Python 3.12 changes what a run does" in lane.outcome.stderr
+    assert lane.outcome.stdout.endswith("== failed: pythons-3.12-core\n")
+    assert lane.of("simharness")[3:] == [["sweep", "supervisor", "--seeds", "0..10", "--json"]]
+    assert len(lane.of("pytest")) == 1
+    assert len(lane.of("pip")) == 3
+
+
+@pytest.mark.parametrize("wrong", ["skips", "pytest"])
+def test_a_job_fails_unless_its_tests_pass(wrong: str, tmp_path: Path) -> None:
+    job = Played(tmp_path, "nightly", "long_tests-core", wrong=wrong).outcome
+    assert job.returncode == 1
+    assert ("no test has passed" in job.stderr) == (wrong == "skips")
 
 
 @pytest.mark.parametrize(
@@ -202,7 +212,7 @@ def test_a_job_ends_with_its_result(wrong: str, code: int, result: str, tmp_path
 
 def test_a_name_selects_its_parts_which_cover_all_tests(tmp_path: Path) -> None:
     core, programs = Played(tmp_path, "on_demand", "--percent", "1", "oldest").of("pytest")
-    assert core[2:] == [*(f"--ignore={path}" for path in programs[2:]), "tests/"]
+    assert core[3:] == [*(f"--ignore={path}" for path in programs[3:]), "tests/"]
 
 
 def test_a_run_ends_at_the_first_command_that_fails(tmp_path: Path) -> None:

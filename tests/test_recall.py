@@ -35,6 +35,11 @@ def test_a_search_says_why_it_ended(examples: int, cap: int, end: str, count: in
     assert f"0 of 1 (0 by symptom only; {int(count < 10)} not searched" in next(totals([result]))
 
 
+def test_a_search_without_an_example_is_an_error() -> None:
+    (result,) = find_hits([LOST], [], lambda *_: Run("Pass"), 100, math.inf)
+    assert result.end == "error"
+
+
 def test_each_symptom_quotes_a_current_line_of_its_test() -> None:
     for search, bug in confirmed_bugs():
         file = search.test.partition("::")[0]

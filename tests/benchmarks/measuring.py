@@ -1,15 +1,22 @@
 """Interleaved rounds, medians, and the processor time and memory of child processes."""
 
+import ctypes
+import math
 import os
+import platform
+import struct
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
 
 from tests.documents import ROOT
+
+_PERF_EVENT_OPEN = {"x86_64": 298, "aarch64": 241}
 
 
 class Scale(NamedTuple):
@@ -74,6 +81,23 @@ def processor_s(work: Callable[[], object]) -> float:
     started = time.process_time()
     work()
     return time.process_time() - started
+
+
+@contextmanager
+def cpu_clock(pid: int) -> Iterator[Callable[[], float]]:
+    """Count the CPU seconds of a process and its future descendants, as `perf stat` does; NaN if the kernel forbids it.
+
+    `getrusage` would miss the processes that still run, and those that their parent does not wait for.
+    """
+    software, size, task_clock, inherit, exclude_kernel = 1, 64, 1, 1 << 1, 1 << 5
+    # Unprivileged users need `exclude_kernel`. This clock counts system time regardless.
+    attributes = struct.pack("IIQ24xQ16x", software, size, task_clock, inherit | exclude_kernel)
+    descriptor = ctypes.CDLL(None).syscall(_PERF_EVENT_OPEN[platform.machine()], attributes, pid, -1, -1, 0)
+    if descriptor < 0:
+        yield lambda: math.nan
+        return
+    with os.fdopen(descriptor, "rb", buffering=0) as counter:
+        yield lambda: int.from_bytes(counter.read(8), sys.byteorder) / 1e9
 
 
 def rounds(candidates: Mapping[str, Callable[[], object]], count: int) -> dict[str, list[float]]:

@@ -5,34 +5,33 @@ The tests and their requirements are in `deployments/presets`.
 """
 
 import argparse
+import os
+import shutil
+import subprocess
 import sys
+import tempfile
 from contextlib import chdir
 from importlib import import_module
-from itertools import pairwise
 from pathlib import Path
-from statistics import mean, median
 from typing import Final
 
 import simharness as sim
+from tests.benchmarks.measuring import cpu_clock
 from tests.benchmarks.shop import say
-from tests.benchmarks.snapshots import copy_of, search
 from tests.services.test_runs import scenario_of
 
 NAMES: Final = ("valkey", "nginx", "mariadb", "nats", "rabbitmq", "celery", "mongodb", "replica_set")
+_PROJECT: Final = Path(__file__).parent / "deployments" / "presets"
 
 
 def passes_search(project: Path, name: str, examples: int) -> bool:
-    """Search with the default faults on one core. The first example includes `setup`, the mean later starts and second runs."""
-    result = search(project, sys.executable, examples, f"test_{name}.py", "--sim-no-skip", "--sim-keep-going")
-    ends = [example["processor_s"] for example in result["examples"]]
-    costs = [later - earlier for earlier, later in pairwise(ends)]
-    say(result["output"])
-    if costs:
-        say(
-            f"{name}: {len(ends)} examples, {len(result['failures'])} failures; processor seconds: first {ends[0]:.1f}, "
-            f"later median {median(costs):.1f}, mean {mean(costs):.1f}"
-        )
-    return result["status"] == 0
+    """Search with the default faults on one core. The CPU time includes `setup`, the starts and the second runs."""
+    command = [sys.executable, "-m", "pytest", "-q", f"test_{name}.py", "--sim-no-skip", "--sim-jobs=1"]
+    command += ["--hypothesis-seed=1", f"--sim-examples={examples}", "--sim-shrink-seconds=1"]
+    with cpu_clock(os.getpid()) as clock:
+        status = subprocess.run(command, cwd=project, check=False).returncode
+        say(f"{name}: {clock():.0f} CPU seconds for {examples} examples")
+    return status == 0
 
 
 def has_one_digest(project: Path, name: str, runs: int) -> bool:
@@ -56,13 +55,13 @@ def main() -> int:
     parser.add_argument("--runs", type=int, default=20, help="cold runs of one example (20)")
     parser.add_argument("--examples", type=int, default=30, help="examples of the search (30)")
     options, results = parser.parse_args(), []
-    with copy_of("presets") as project:
+    with tempfile.TemporaryDirectory() as directory:
+        project = Path(directory, "presets")
+        shutil.copytree(_PROJECT, project, ignore=shutil.ignore_patterns(".*", "__pycache__"))
         sys.path.insert(0, str(project))
         for name in options.names:
-            if options.examples:
-                results.append(passes_search(project, name, options.examples))
-            if options.runs:
-                results.append(has_one_digest(project, name, options.runs))
+            results.append(passes_search(project, name, options.examples))
+            results.append(has_one_digest(project, name, options.runs))
     return int(not all(results))
 
 

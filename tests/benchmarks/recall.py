@@ -7,13 +7,10 @@ run; a missed bug is not an error.
 
 import argparse
 import ast
-import ctypes
 import json
 import math
 import os
-import platform
 import shutil
-import struct
 import subprocess
 import sys
 import tomllib
@@ -31,9 +28,9 @@ import msgspec
 from properties.real.entries import ROOT, Entry, read_entries
 from properties.real.environments import ENVIRONMENTS, CommandFailedError, Environment, environment
 from simharness.search.scenario_header import header_of
+from tests.benchmarks.measuring import cpu_clock
 
 WORKER = Path(__file__).with_name("recall_worker.py")
-PERF_EVENT_OPEN = {"x86_64": 298, "aarch64": 241}
 USUAL_LIMITS = (10, 30, 100)
 End = Literal["hit", "missed", "CPU cap", "error"]
 
@@ -93,23 +90,6 @@ def confirmed_bugs() -> Iterator[tuple[Search, Bug]]:
             search = Search(entry, f"{module}.py::{name}", tuple(test["arguments"].items()) if has_parameters else ())
             failure = header_of(text, file=str(file)).failure
             yield search, Bug(f"{entry.name}/{file.parent.name}", failure, patch if patch.exists() else None)
-
-
-@contextmanager
-def cpu_clock(pid: int) -> Iterator[Callable[[], float]]:
-    """Count the CPU seconds of a process and its future descendants, as `perf stat` does; NaN if the kernel forbids it.
-
-    `getrusage` would miss the processes that still run, and those that their parent does not wait for.
-    """
-    software, size, task_clock, inherit, exclude_kernel = 1, 64, 1, 1 << 1, 1 << 5
-    # Unprivileged users need `exclude_kernel`. This clock counts system time regardless.
-    attributes = struct.pack("IIQ24xQ16x", software, size, task_clock, inherit | exclude_kernel)
-    descriptor = ctypes.CDLL(None).syscall(PERF_EVENT_OPEN[platform.machine()], attributes, pid, -1, -1, 0)
-    if descriptor < 0:
-        yield lambda: math.nan
-        return
-    with os.fdopen(descriptor, "rb", buffering=0) as counter:
-        yield lambda: int.from_bytes(counter.read(8), sys.byteorder) / 1e9
 
 
 def copy_environment(source: Environment, directory: Path, checkout: Path, patch: Path | None) -> Environment:
@@ -189,6 +169,9 @@ def find_hits(
                 break
     except (CommandFailedError, BrokenPipeError) as error:
         sys.stderr.write(f"{error}\n")
+        end = "error"
+    if number == 0:
+        sys.stderr.write("the search has run no example\n")
         end = "error"
     yield from [finish(bug, end) for bug in list(left)]
 

@@ -1,4 +1,4 @@
-"""The command that tries mutated files works; `.ci/on_demand readers` gives it many more files."""
+"""The command that tries mutated files works."""
 
 import subprocess
 import sys

@@ -16,8 +16,8 @@ resolved only during the run. For example, this plan has two incidents:
 A *window* is the part of a run in which faults are allowed: an example of a property until its quiet
 phase, or one `world.faults` block. A plan is repeated until its window ends.
 
-In the tuples of choices below, a value is repeated to make it more likely. `docs/internals/benchmarks.md`
-says how to measure those weights.
+In the tuples of choices below, a value is repeated to make it more likely. `python -m tests.benchmarks.plan_hits`
+measures those weights.
 """
 
 from collections.abc import Sequence

@@ -1,1 +1,1 @@
-"""The programs that `tests.benchmarks.executables` runs. Each prints `RESULT` and what it has seen."""
+"""The clients that `tests.benchmarks.server_clusters` runs."""

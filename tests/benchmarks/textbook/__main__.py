@@ -21,10 +21,10 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
+from xml.etree import ElementTree as ET
 
-from tests.benchmarks.existing_suites import read_results
+from tests.benchmarks.measuring import cpu_clock
 from tests.benchmarks.textbook.outcomes import Outcome, Search, Variant, outcome_of, read_search
-from tests.benchmarks.timed_search import family_clock
 from tests.documents import ROOT
 
 PROJECT: Final = Path(__file__).with_name("project")
@@ -59,7 +59,6 @@ class Runner:
     def __init__(self, seed: int, variables: Mapping[str, str]) -> None:
         self._seed = seed
         self._environment = {**os.environ, **variables}
-        self._cpu_clock = family_clock()
         _OUTPUT.mkdir(parents=True, exist_ok=True)
         self.folder = Path(tempfile.mkdtemp(prefix="run-", dir=_OUTPUT))
         self.project = self.folder / "project"
@@ -74,12 +73,11 @@ class Runner:
         command += [f"--hypothesis-seed={self._seed}", *_OPTIONS, _STOP_OPTIONS[variant]]
         command += [f"--sim-json={json_report}", f"--junitxml={junit_report}"]
 
-        started_s = self._cpu_clock()
-        with log.open("wb") as output:
+        with log.open("wb") as output, cpu_clock(os.getpid()) as clock:
             process = subprocess.run(
                 command, cwd=self.project, env=self._environment, stdout=output, stderr=subprocess.STDOUT, check=False
             )
-        cpu_seconds = self._cpu_clock() - started_s
+            cpu_seconds = clock()
 
         search = read_search(json_report, self.project, process.returncode)
         return Row(name, variant, outcome_of(variant, search), search, cpu_seconds, _describe(search, junit_report))
@@ -94,7 +92,8 @@ def _describe(search: Search, junit_report: Path) -> str:
         return "; ".join(f"{cause}: {headline}" for cause, headline in headlines.items())
     if not junit_report.exists():
         return f"pytest exited with {search.exit_status}"
-    messages = "".join(result.message for result in read_results(junit_report).values())
+    results = ET.parse(junit_report).iterfind(".//testcase/*[@message]")  # noqa: S314  # pytest has just written it
+    messages = "".join(result.attrib["message"] for result in results)
     return messages.partition("\n")[0]
 
 

@@ -177,7 +177,7 @@ HOLDER = "ipcmk -M 12345 -S 2; echo >/dev/shm/f; mkfifo /tmp/p; setsid cat /tmp/
 
 
 def test_kills_leave_nothing() -> None:
-    """No process, descriptor, shared memory or file stays. `.ci/on_demand kills` raises the number of kills."""
+    """No process, descriptor, shared memory or file stays."""
 
     def left_after(kills: int) -> list[int]:
         faults = [
@@ -196,7 +196,7 @@ def test_kills_leave_nothing() -> None:
             len(list(tracer().directory.rglob("*"))),
         ]
 
-    assert left_after(0) == left_after(int(os.environ.get("KILLS", "10")))
+    assert left_after(0) == left_after(10)
 
 
 def test_another_user_gets_the_digest_of_root() -> None:

@@ -13,18 +13,13 @@ import simharness as sim
 VERSIONS = os.environ["ETCD_VERSIONS"]
 
 
-def etcd_system(version=None, **options):
-    server = {} if version is None else {"server": Path(VERSIONS, f"etcd-{version}", "bin", "etcd")}
-    return sim.system(etcd=sim.etcd(**server, **options), test={"env": {"ETCD_VERSIONS": VERSIONS}})
+def etcd_system(version, **options):
+    server = Path(VERSIONS, f"etcd-{version}", "bin", "etcd")
+    return sim.system(etcd=sim.etcd(server=server, **options), test={"env": {"ETCD_VERSIONS": VERSIONS}})
 
 
 @sim.test(etcd_system("3.4.16", power_loss=True))
 def test_one_old_member(world):
-    world.check_workload(sim.workloads.Register(), Etcd)
-
-
-@sim.test(etcd_system(power_loss=True))
-def test_one_member(world):
     world.check_workload(sim.workloads.Register(), Etcd)
 
 
