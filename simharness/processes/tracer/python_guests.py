@@ -30,7 +30,7 @@ from simharness.processes.tracer.python_inspections import Inspections
 from simharness.processes.tracer.python_stack import StackReader
 from simharness.processes.tracer.python_stalls import LineStalls
 from simharness.processes.tracer.shared.guest_script import CALL_GUEST
-from simharness.processes.tracer.threads import Process, Thread
+from simharness.processes.tracer.threads import Process, Thread, TimeStop
 
 if TYPE_CHECKING:
     from simharness.processes.tracer.machine import ExecutableMachine, Shared
@@ -139,11 +139,11 @@ class PythonGuests:
         """Request: return the monotonic time, which a thread uses to notice that it is spinning."""
         return self._machine.scheduler.now_ns
 
-    def stop_time(self, thread: Thread, is_stopped: bool) -> bool:
-        """Request: set `Thread.is_time_stopped`, and return its old value."""
-        was_stopped = thread.is_time_stopped
-        thread.is_time_stopped = is_stopped
-        return was_stopped
+    def stop_time(self, thread: Thread, reason: TimeStop | None) -> TimeStop | None:
+        """Request: set `Thread.time_stopped_for`, and return its old value."""
+        old_reason = thread.time_stopped_for
+        thread.time_stopped_for = reason
+        return old_reason
 
     def random_state(self, thread: Thread, address: int, size: int) -> None:
         """Request: `reseed` may overwrite this memory. A size of 0 withdraws the permission."""

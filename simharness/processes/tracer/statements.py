@@ -90,7 +90,7 @@ class Statements:
             if hold.sleep_ns:
                 self._holds[thread] = _Hold(statement.connection, statement.text)
             return hold.sleep_ns
-        if not self.is_watched or thread.is_time_stopped:
+        if not self.is_watched or thread.time_stopped_for:
             return 0
         if self._last_announcement and self._last_announcement.turn_ns == self._turn_ns:
             # This instant already has an announcement, so sleep until just after this turn.

@@ -78,7 +78,8 @@ class TurnWatchdog:
         """
         machine = self._running_machine
         thread = None if machine is None else machine.scheduler.running
-        if thread is None or not thread.is_time_stopped:
+        # A user may stay at the debugger's prompt for any time.
+        if thread is None or thread.time_stopped_for != "debugger":
             self._seconds_in_turn += 1
         if machine is None:
             return

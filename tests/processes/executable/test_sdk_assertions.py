@@ -17,7 +17,7 @@ from tests.processes.running import Ran, S
 
 pytestmark = needs(packages=("antithesis",))
 
-PAGE = "docs/reference/services.md"
+PAGE = "docs/reference/service_tests.md"
 IMPORTS = "import os, signal, time\nfrom antithesis.assertions import *\n"
 VIOLATION = json.dumps(
     {"antithesis_assert": {"assert_type": "always", "message": "m", "hit": True, "must_hit": True, "condition": False}}

@@ -10,7 +10,7 @@ import pytest
 from simharness.processes.tracer.abi.native import IS_ARM
 from simharness.support.errors import EngineAbort
 from tests.documents import ROOT
-from tests.processes.executable.support import needs, python, run
+from tests.processes.executable.support import needs, python, run, shell
 from tests.processes.executable.test_branches import branched
 from tests.processes.running import Ran, S
 
@@ -105,6 +105,13 @@ def test_the_end_of_a_run_shows_a_spin(peers: Peers) -> None:
 def test_a_loop_that_reads_its_counter_is_named(peers: Peers) -> None:
     with pytest.raises(EngineAbort, match=r"has not waited for 2 s .* thread 'waiter', in count_in_register \("):
         run(peers("register", turn_seconds=2))
+
+
+def test_an_endless_loop_during_our_own_imports_is_aborted() -> None:
+    """These imports take no virtual time, and a user's module can shadow one of them."""
+    shadow = "printf 'import time\nwhile True: time.monotonic()' > logging.py"
+    with pytest.raises(EngineAbort, match="has not waited for 2 s"):
+        run({"a": shell(f"{shadow}; PYTHONPATH=$PWD {sys.executable} -c pass; true", turn_seconds=2)})
 
 
 def test_a_spin_of_python_is_inspected_at_the_end() -> None:

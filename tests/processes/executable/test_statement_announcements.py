@@ -13,7 +13,7 @@ def test_the_statement_after_an_abandoned_one_is_announced() -> None:
     """A signal handler may raise while a thread sleeps before its statement."""
     statements = Statements(Mock())
     statements.is_watched = True
-    thread = Mock(is_time_stopped=False)
+    thread = Mock(time_stopped_for=None)
     for now_ns, text in enumerate(("delete from jobs", "rollback")):
         statement = Mock(connection=1, text=text)
         statements.begin_turn(Mock(now_ns=now_ns, watches_statements=True))

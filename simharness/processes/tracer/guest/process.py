@@ -76,11 +76,11 @@ def _muted() -> Iterator[None]:
 @contextmanager
 def _time_stopped() -> Iterator[None]:
     """Stop virtual time and preemption while this thread runs the debugger."""
-    was_stopped = request("stop_time", True)
+    old_reason = request("stop_time", "debugger")
     try:
         yield
     finally:
-        request("stop_time", was_stopped)
+        request("stop_time", old_reason)
 
 
 def _ask_engine(message: DebuggerRequest) -> DebuggerAnswer:
