@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from properties.real.entries import read_entries
-from properties.real.tables import table_of_blind_analyses, table_of_entries, table_of_findings
+from properties.real.tables import summary_of_systems, table_of_findings
 from simharness.cli.main import COMMANDS, build_parser
 from simharness.pytest_plugin.session_state import all_options
 from simharness.simulator.plugins.registry import names
@@ -108,7 +108,7 @@ def parts() -> dict[str, str]:
 
     parsers, entries = commands(), [*read_entries().values()]
     overview = {f"[`{name}`](#{name.replace(' ', '-')})": parser.description for name, parser in parsers.items()}
-    # The short library tests have no figures, so their rows would only repeat the table of findings.
+    # The short library tests mostly reproduce public bugs, so they are only in the table of findings.
     analyses = [entry for entry in entries if entry.folder.name != "libraries"]
     return {
         "commands": _table("command", overview),
@@ -118,8 +118,7 @@ def parts() -> dict[str, str]:
         "partly supported calls": _calls_with_notes(CALLS, Support.PARTLY),
         "refused calls": _calls_with_notes(CALLS, Support.REFUSED),
         "other calls": _names(CALL_NUMBERS.keys() - CALLS.keys()),
-        "systems": table_of_entries(analyses, ROOT / "docs/systems"),
-        "blind analyses": table_of_blind_analyses(entries, ROOT / "docs/systems"),
+        "systems": summary_of_systems(analyses, ROOT / "docs/systems"),
         "findings": table_of_findings(entries, ROOT / "docs/systems"),
     }
 

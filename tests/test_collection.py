@@ -11,8 +11,8 @@ import pytest
 
 from properties.real import __main__ as command
 from properties.real import environments
-from properties.real.entries import COLLECTION, ROOT, Entry, count_lines, read_entries, read_folder
-from properties.real.tables import table_of_blind_analyses, table_of_entries, table_of_findings
+from properties.real.entries import COLLECTION, ROOT, Entry, read_entries, read_folder
+from properties.real.tables import summary_of_systems, table_of_entries, table_of_findings
 from simharness.search.scenario_header import header_of
 from simharness.services.system.presets import PRESETS
 from simharness.simulator.scenario_files.requirements import requirements_of
@@ -44,11 +44,11 @@ def test_a_test_is_short_and_cites_its_guarantee(name: str) -> None:
     for entry in entries_of(name):
         assert entry.tests
         if entry.blind:
-            assert entry.count_test_lines() <= 30
-            assert entry.processor_seconds
+            lines = [line for source in entry.test_sources() for line in source.splitlines() if line.strip()]
+            assert len(lines) <= 30
         assert set(entry.servers) <= set(PRESETS)
         for test in entry.test_functions():
-            assert count_lines(test) <= 40, test.name
+            assert test.end_lineno - test.lineno + 1 <= 40, test.name
             assert re.search(r"https?://", ast.get_docstring(test) or ""), test.name
 
 
@@ -59,10 +59,19 @@ def test_a_finding_has_its_evidence(name: str) -> None:
     for entry, finding in findings:
         needed = EVIDENCE.get(finding.status, ("scenario.toml",) if entry.file(finding, "fix.patch").exists() else ())
         assert [file for file in needed if not entry.file(finding, file).exists()] == [], finding.name
-        assert finding.found_by or finding.status in {"missed", "documented", "false alarm"}, finding.name
-        assert finding.link or finding.status in {"new", "unconfirmed", "false alarm"}, finding.name
+        assert finding.found_by or finding.status in {"missed", "documented"}, finding.name
+        assert finding.link or finding.status in {"new", "unconfirmed"}, finding.name
     folders = {file.parent for file in files_of(name) if file.parent.parent.name == "findings"}
     assert {folder.name for folder in folders} <= {finding.name for _, finding in findings}
+
+
+@pytest.mark.parametrize("name", FOLDERS)
+def test_a_report_links_its_evidence(name: str) -> None:
+    """The table of findings links only the report."""
+    for report in COLLECTION.glob(f"{name}/findings/*/report.md"):
+        text = report.read_text("utf-8")
+        files = [file for file in ("scenario.toml", "confirm.py", "fix.patch") if report.with_name(file).exists()]
+        assert [file for file in files if f"]({file})" not in text] == [], report
 
 
 @pytest.mark.parametrize("name", FOLDERS)
@@ -104,9 +113,6 @@ def test_the_files_work_in_any_clone(name: str) -> None:
 ENTRY = """
 [tool.collection]
 system = "toy 1.0"
-faults_tried = 3
-faults_listed = 4
-processor_seconds = 5
 
 [[tool.collection.findings]]
 name = "lost"
@@ -132,7 +138,7 @@ def toy(tmp_path: Path) -> Path:
 @pytest.mark.parametrize(
     ("old", "new", "error"),
     [
-        ("faults_tried", "faults", "unknown field `faults`"),
+        ("system =", "title =", "unknown field `title`"),
         ("targeted test", "luck", "Invalid enum value 'luck'"),
         ("link", "url", "unknown field `url`"),
         ('"known"', '"old"', "Invalid enum value 'old'"),
@@ -155,25 +161,18 @@ def test_a_name_is_used_once(toy: Path) -> None:
 
 def test_the_tables(toy: Path) -> None:
     entries = [*read_folder(toy).values()]
-    assert table_of_entries(entries * 2, toy.parent).splitlines()[3:] == [
-        "| `toy` | [toy 1.0](toy/README.md) | 2 | 3 of 4 | 5 s | 1 known |",
-        "| **all** |  |  | 6 of 8 | 10 s | 2 known |",
-    ]
-    row = r"| [known](https://example.org/1), debatable | toy 1.0 | a \| b | targeted test | [script](findings/lost/confirm.py) |"
-    assert table_of_findings(entries, toy).splitlines()[2:] == [row]
+    assert table_of_entries(entries, toy.parent).splitlines()[2:] == ["| `toy` | [toy 1.0](toy/README.md) | 1 known |"]
+    cells = r"| [known](https://example.org/1), debatable | [toy 1.0](README.md) | a \| b | targeted test |"
+    assert table_of_findings(entries, toy).splitlines()[2:] == [f"{cells} [script](findings/lost/confirm.py) |"]
+    toy.joinpath("findings/lost/report.md").touch()
+    assert table_of_findings(entries, toy).splitlines()[2:] == [f"{cells} [report](findings/lost/report.md) |"]
 
 
-def test_the_table_of_blind_analyses(toy: Path) -> None:
-    other = read_folder(toy)["toy"]
-    figures = "failed_attempts=6 trials_run=7 trials_listed=8 bugs=4 harmless=3 noise=2 unconfirmed=1"
-    lines = ENTRY, "[tool.collection.blind]", 'framework="Flask"', 'worker="RQ"', *figures.split()
-    toy.joinpath("pyproject.toml").write_text("\n".join(lines))
-    toy.joinpath("test_toy.py").write_text("import os\n\n \ndef test_toy():\n    pass\n")
-    blind = read_folder(toy)["toy"]
-    assert table_of_blind_analyses([blind, other, blind], toy).splitlines()[3:] == [
-        "| [toy 1.0](README.md) (Flask, RQ) | 3 | 6 | 5 | 10 | 4 | 3 | 2 | 1 | 7 of 8 |",
-        "| **all** | 6 | 12 | 10 | 20 | 8 | 6 | 4 | 2 |  |",
-    ]
+def test_a_documented_limit_is_not_a_bug(toy: Path) -> None:
+    with_bug = read_folder(toy)["toy"]
+    toy.joinpath("pyproject.toml").write_text(ENTRY.replace("1.0", "2.0").replace('"known"', '"documented"'))
+    summary = summary_of_systems([read_folder(toy)["toy"], with_bug], toy)
+    assert summary == "We found bugs in [toy 1.0](README.md).\n\nWe found none in [toy 2.0](README.md)."
 
 
 @pytest.fixture
@@ -281,7 +280,8 @@ def test_the_complete_check_must_pass_with_all_patches(toy: Path, last_line: str
 
 @pytest.mark.usefixtures("installed")
 def test_an_entry_without_an_accepted_file_fails_only_if_named(capsys: pytest.CaptureFixture[str]) -> None:
-    assert command.main(["--all-patches"]) == 0
+    assert command.main(["--all-patches"]) == 1  # nothing has run
+    assert "FAILED" not in capsys.readouterr().out
     assert command.main(["--all-patches", "toy"]) == 1
     assert "no test has an .accepted.toml file" in capsys.readouterr().out
 

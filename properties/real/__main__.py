@@ -1,7 +1,7 @@
 """Replay the saved files of real systems, each system in an environment of its own.
 
-Prints a line for each entry. The exit code is 1 if a result is not the expected one, or if a test cannot run on this
-machine. PYTEST_ADDOPTS passes options to pytest, such as --sim-examples=10.
+Prints a line for each entry. The exit code is 1 if a result is not the expected one, if a test cannot run on this
+machine, or if there is nothing to run. PYTEST_ADDOPTS passes options to pytest, such as --sim-examples=10.
 """
 
 import argparse
@@ -126,17 +126,18 @@ def main(arguments: Sequence[str]) -> int:
         return 0
     if options.action is check_all_patches and not options.names:
         entries = [entry for entry in entries if entry.tests_with_accepted_file()]
-    exit_code = 0
+    exit_code = total = 0
     for entry in entries:
         try:
             count = options.action(entry)
+            total += count
             result = f"{count} as expected" if count else "nothing to run"
         except CommandFailedError as error:
             result = f"FAILED {error}"
             exit_code = 1
         sys.stdout.write(f"{entry.name:22} {result}\n")
         sys.stdout.flush()
-    return exit_code
+    return exit_code if total else 1
 
 
 if __name__ == "__main__":

@@ -17,7 +17,7 @@ from simharness.support.errors import InputError
 COLLECTION: Final = Path(__file__).resolve().parent
 ROOT: Final = COLLECTION.parents[1]
 
-Status = Literal["new", "known", "unconfirmed", "reproduced", "missed", "documented", "false alarm"]
+Status = Literal["new", "known", "unconfirmed", "reproduced", "missed", "documented"]
 """What we know of a finding. docs/systems/real_bugs.md explains each value."""
 
 FoundBy = Literal["search alone", "targeted test", "hand-placed fault", "not recorded"]
@@ -32,7 +32,7 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     summary: str
     status: Status
     found_by: FoundBy | None = None
-    """None only if no bug was found: the status is missed, documented or false alarm."""
+    """None only if no bug was found: the status is missed or documented."""
     debatable: bool = False
     """The behaviour is confirmed, but the maintainers may not consider it a bug."""
     link: str = ""
@@ -41,34 +41,6 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     """Dependencies with which the tests of the entry pass."""
     symptom: str = ""
     """A regular expression that the failure report must match. The `public_bug` marker in `libraries/` uses it."""
-
-
-class BlindAnalysis(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The results of a consistency check that was written "blind", from the application's user documentation alone.
-
-    An *alarm* is a failure that the check reported. The last four fields classify the alarms.
-    """
-
-    framework: str
-    worker: str = ""
-    """The background worker that runs in the test, such as Celery."""
-    failed_attempts: int
-    """Runs that failed before the application started in the simulator."""
-    trials_run: int
-    trials_listed: int
-    bugs: int
-    """Alarms that a script confirms as a bug. Several alarms can belong to one finding."""
-    harmless: int
-    """Alarms about real behaviour that is not worth fixing."""
-    noise: int
-    """Alarms that the simulator or the checker caused."""
-    unconfirmed: int
-    """Alarms that look like a bug, but that no script confirms."""
-
-    @property
-    def alarms(self) -> int:
-        """The number of alarms that the search reported."""
-        return self.bugs + self.harmless + self.noise + self.unconfirmed
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -86,12 +58,8 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """The presets whose servers must be installed."""
     tests: tuple[str, ...]
     """Arguments of pytest. The default is each `test_*.py` of the folder."""
-    faults_tried: int | None = None
-    """How many single faults the recorded search tried, summed over the tests. None if no search is recorded."""
-    faults_listed: int | None = None
-    """How many single faults that search could have tried."""
-    processor_seconds: float | None = None
-    blind: BlindAnalysis | None = None
+    blind: bool = False
+    """The test is a consistency check that was written from the application's user documentation alone."""
     findings: tuple[Finding, ...] = ()
 
     def file(self, finding: Finding, name: str) -> Path:
@@ -115,10 +83,6 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         files = dict.fromkeys(test.partition("::")[0] for test in self.tests)
         return [self.folder.joinpath(file).read_text("utf-8") for file in files]
 
-    def count_test_lines(self) -> int:
-        """Count the non-blank lines of the test files, including imports, comments and helpers."""
-        return sum(bool(line.strip()) for source in self.test_sources() for line in source.splitlines())
-
     def test_functions(self) -> list[ast.FunctionDef | ast.AsyncFunctionDef]:
         """Return the test functions in the test files. Properties are classes, so they are not included."""
         return [
@@ -127,11 +91,6 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             for node in ast.walk(ast.parse(source))
             if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name.startswith("test_")
         ]
-
-
-def count_lines(function: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
-    """Count a function's lines from `def` to its end, including the docstring and blank lines."""
-    return function.end_lineno - function.lineno + 1
 
 
 def read_folder(folder: Path) -> dict[str, Entry]:

@@ -1,7 +1,7 @@
-"""Render the Markdown tables of docs/systems/real_bugs.md from the catalogue in `entries.py`.
+"""Render the catalogue in `entries.py` as Markdown, for docs/systems/real_bugs.md and for `--table`.
 
-`tests/generated_pages.py` puts the tables into the page. All links are relative to
-`page_directory`, the directory of the page that will contain the table.
+`tests/generated_pages.py` puts the results into the page. All links are relative to
+`page_directory`, the directory of the page that will contain them.
 """
 
 import os
@@ -10,48 +10,33 @@ from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Final, get_args
 
-from properties.real.entries import Entry, Finding, Status, count_lines
+from properties.real.entries import Entry, Finding, Status
 
 _STATUSES: Final = get_args(Status)
-_EVIDENCE_FILES: Final = {"report": "report.md", "file": "scenario.toml", "script": "confirm.py", "patch": "fix.patch"}
+_EVIDENCE_FILES: Final = {"file": "scenario.toml", "script": "confirm.py", "patch": "fix.patch"}
 
 
 def table_of_entries(entries: Sequence[Entry], page_directory: Path) -> str:
-    """Return a table with one row per entry and a row of totals. Entries with a recorded search come first."""
+    """Return a table with one row per entry, which counts its findings by status."""
     rows: list[tuple[str, ...]] = []
-    for entry in sorted(entries, key=lambda entry: (entry.processor_seconds is None, entry.name)):
-        system = _link(entry.system, entry.folder / "README.md", page_directory)
-        test_lengths = ", ".join(str(count_lines(function)) for function in entry.test_functions())
-        rows.append((f"`{entry.name}`", system, test_lengths, *_summary_cells([entry])))
-    columns = "name", "system", "lines of test", "faults tried", "CPU time", "findings"
-    return _markdown_table(columns, [*rows, ("**all**", "", "", *_summary_cells(entries))])
+    for entry in sorted(entries, key=lambda entry: entry.name):
+        counts = Counter(finding.status for finding in entry.findings)
+        findings = ", ".join(f"{counts[status]} {status}" for status in _STATUSES if counts[status])
+        rows.append((f"`{entry.name}`", _system_link(entry, page_directory), findings or "none"))
+    return _markdown_table(("name", "system", "findings"), rows)
 
 
-def table_of_blind_analyses(entries: Sequence[Entry], page_directory: Path) -> str:
-    """Return a table with one row per entry that has a `BlindAnalysis`, and a row of totals."""
-    columns = "lines of test", "failed attempts", "CPU time (s)", "alarms", "bugs", "harmless", "noise", "unconfirmed"
-    rows: list[tuple[str, ...]] = []
-    totals = [0] * len(columns)
+def summary_of_systems(entries: Sequence[Entry], page_directory: Path) -> str:
+    """Return two paragraphs that link the systems with a confirmed bug, and the other systems."""
+    with_bug: list[str] = []
+    without_bug: list[str] = []
     for entry in entries:
-        blind = entry.blind
-        if blind is None:
-            continue
-        figures = (
-            entry.count_test_lines(),
-            blind.failed_attempts,
-            round(entry.processor_seconds or 0),
-            blind.alarms,
-            blind.bugs,
-            blind.harmless,
-            blind.noise,
-            blind.unconfirmed,
-        )
-        totals = [total + figure for total, figure in zip(totals, figures, strict=True)]
-        stack = ", ".join(part for part in (blind.framework, blind.worker) if part)
-        system = _link(entry.system, entry.folder / "README.md", page_directory)
-        rows.append((f"{system} ({stack})", *map(str, figures), f"{blind.trials_run} of {blind.trials_listed}"))
-    rows.append(("**all**", *map(str, totals), ""))
-    return _markdown_table(("application", *columns, "trials"), rows)
+        link = _system_link(entry, page_directory)
+        if any(finding.status in ("new", "known") for finding in entry.findings):
+            with_bug.append(link)
+        else:
+            without_bug.append(link)
+    return f"We found bugs in {', '.join(with_bug)}.\n\nWe found none in {', '.join(without_bug)}."
 
 
 def table_of_findings(entries: Sequence[Entry], page_directory: Path) -> str:
@@ -67,26 +52,26 @@ def table_of_findings(entries: Sequence[Entry], page_directory: Path) -> str:
 
 def _finding_row(entry: Entry, finding: Finding, page_directory: Path) -> tuple[str, ...]:
     summary = finding.summary.replace("|", r"\|")
-    files = {text: entry.file(finding, name) for text, name in _EVIDENCE_FILES.items()}
-    evidence = [_link(text, file, page_directory) for text, file in files.items() if file.exists()]
+    evidence = _evidence_links(entry, finding, page_directory)
     if finding.fixed_in:
         evidence.append(f"fixed in `{finding.fixed_in[0]}`")
     status = f"[{finding.status}]({finding.link})" if finding.link else finding.status
     if finding.debatable:
         status += ", debatable"
-    return status, entry.system, summary, finding.found_by or "", ", ".join(evidence)
+    return status, _system_link(entry, page_directory), summary, finding.found_by or "", ", ".join(evidence)
 
 
-def _summary_cells(entries: Sequence[Entry]) -> tuple[str, str, str]:
-    """Return the cells "faults tried", "CPU time" and "findings", summed over `entries`. Unrecorded figures stay blank."""
-    tried = sum(entry.faults_tried or 0 for entry in entries)
-    listed = sum(entry.faults_listed or 0 for entry in entries)
-    seconds = sum(entry.processor_seconds or 0 for entry in entries)
-    counts = Counter(finding.status for entry in entries for finding in entry.findings)
-    findings = ", ".join(f"{counts[status]} {status}" for status in _STATUSES if counts[status])
-    faults = f"{tried} of {listed}" if listed else ""
-    cpu_time = f"{seconds:.0f} s" if seconds else ""
-    return faults, cpu_time, findings or "none"
+def _evidence_links(entry: Entry, finding: Finding, page_directory: Path) -> list[str]:
+    """Link a finding's report, which links the other files. Without a report, link those files."""
+    report = entry.file(finding, "report.md")
+    if report.exists():
+        return [_link("report", report, page_directory)]
+    files = {text: entry.file(finding, name) for text, name in _EVIDENCE_FILES.items()}
+    return [_link(text, file, page_directory) for text, file in files.items() if file.exists()]
+
+
+def _system_link(entry: Entry, page_directory: Path) -> str:
+    return _link(entry.system, entry.folder / "README.md", page_directory)
 
 
 def _link(text: str, file: Path, page_directory: Path) -> str:
