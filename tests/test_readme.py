@@ -1,4 +1,4 @@
-"""README.md shows a real failure, and commands of the right form. `.ci/run` runs the one for the tests."""
+"""README.md has commands of the right form. `.ci/run` runs the one for the tests."""
 
 import re
 import shutil
@@ -7,9 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from properties.real.entries import read_entries
-from properties.real.environments import CommandFailedError, environment
-from simharness.processes.tracer.shared.installed import find_installed
 from tests.documents import ROOT, block
 
 README = "README.md"
@@ -27,29 +24,6 @@ def test_the_setup_commands() -> None:
     assert ".venv*/" in ROOT.joinpath(".gitignore").read_text(encoding="utf-8").splitlines()
     assert all(match["venv"].startswith(".venv") for match in found.values() if match)
     assert f"`. {found['main']['venv']}/bin/activate`" in ROOT.joinpath(README).read_text(encoding="utf-8")
-
-
-@pytest.mark.slow
-@pytest.mark.nightly
-def test_the_failure_is_real() -> None:
-    """It installs the system, and replays the saved file of the search."""
-    if not find_installed("postgres"):
-        pytest.skip("needs PostgreSQL")
-    entry = read_entries()["wagtail"]
-    packages = environment(entry.name, entry.dependencies)
-    with pytest.raises(CommandFailedError, match="exit code 1,"):
-        packages.run(
-            "readme",
-            "python",
-            "-m",
-            "simharness",
-            "run",
-            "findings/publish_resets_child_count/scenario.toml",
-            cwd=entry.folder,
-        )
-    shown, printed = block(README, "real", "failure").text, packages.directory.joinpath("readme.log").read_text("utf-8")
-    shown_lines = shown.splitlines()
-    assert [line for line in printed.splitlines() if line in shown_lines] == shown_lines
 
 
 def description(root: Path, **more: object) -> str:

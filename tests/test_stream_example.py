@@ -11,9 +11,10 @@ from tests.documents import ROOT, block
 EXAMPLE = ROOT / "examples/stream"
 
 
-def test_the_example_is_the_test_of_the_tutorial() -> None:
-    shown = block("docs/tutorials/replicated_store.md", "file", "test_stream.py").text
-    assert shown == EXAMPLE.joinpath("test_stream.py").read_text("utf-8")
+def test_the_example_is_the_test_of_the_tutorial_and_of_the_readme() -> None:
+    example = EXAMPLE.joinpath("test_stream.py").read_text("utf-8")
+    assert block("docs/tutorials/replicated_store.md", "file", "test_stream.py").text == example
+    assert block("README.md", "from", "examples/stream/test_stream.py").text == example
 
 
 @pytest.mark.slow
