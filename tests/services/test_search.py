@@ -243,7 +243,7 @@ def test_a_missing_server_says_how_to_install_it() -> None:
 @pytest.mark.nightly
 def test_the_starter_finds_its_bug_and_passes_without_it(tmp_path) -> None:
     """The file of the failure agrees with pytest, before and after the fix."""
-    play(block("docs/reference/services.md", "play", "new").text, tmp_path)
+    play(block("docs/reference/service_tests.md", "play", "new").text, tmp_path)
     project, environment = tmp_path / "bank", {**os.environ, "PYTHONPATH": str(ROOT)}
 
     def run(*words: str) -> subprocess.CompletedProcess[str]:

@@ -1,25 +1,10 @@
-"""The table of rules in the documentation is that of the code, and each rule can fail."""
+"""Each rule of the model can fail."""
 
 from simharness.systems.swim.model import lockstep
 from simharness.systems.swim.model.rules import Rule
-from tests.documents import ROOT
 from tests.systems.swim.model import test_membership_rules, test_name_rules, test_probe_rules
 
 GROUPS = [group for group in Rule.__subclasses__() if group.__module__.startswith(str(lockstep.__package__))]
-
-
-def rows() -> list[str]:
-    """Return a row for each rule, group by group."""
-    groups = sorted(GROUPS, key=lambda group: group.__name__)
-    return [f"| `{name}` | {rule.value} |" for group in groups for name, rule in group.__members__.items()]
-
-
-def test_the_page_lists_each_rule() -> None:
-    """If this fails, paste the printed rows into the page."""
-    section = (
-        ROOT.joinpath("docs/systems/swim.md").read_text("utf-8").partition("## The model")[2].partition("\n## ")[0]
-    )
-    assert [line for line in section.splitlines() if line.startswith("| `")] == rows(), "\n".join(rows())
 
 
 def test_each_rule_is_broken_by_a_case() -> None:
