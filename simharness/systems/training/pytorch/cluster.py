@@ -169,7 +169,12 @@ class Cluster:
 
         # A job that always starts again from the beginning would equal the uninterrupted run too.
         attempts = self._run_on_reference(world)
-        check_resumes(attempts, uninterrupted)
+        try:
+            check_resumes(attempts, uninterrupted)
+        except ClaimFailedError as difference:
+            raise ClaimFailedError(
+                f"the finished job was launched again, as after a crash just before its exit. Then {difference}"
+            ) from None
         if 0 in possible_skips(attempts, uninterrupted)[-1]:
             raise ClaimFailedError(
                 "the finished job starts again at step 1, so it does not resume from its checkpoint directory. "

@@ -20,6 +20,8 @@ def describe_failure(example: Example, result: Result) -> str:
     lines = [headline]
     for number, (crash, attempt) in enumerate(zip(example, result.attempts, strict=False)):
         lines += (f"  {line}" for line in _describe_crash(crash, attempt, is_restart=number > 0))
+        if number + 1 < len(result.attempts):
+            lines.append(f"  {_describe_restart(crash, result.attempts[number + 1])}")
     return "\n".join([*lines, details]).rstrip()
 
 
@@ -33,8 +35,15 @@ def _describe_crash(crash: Crash, attempt: Attempt, *, is_restart: bool) -> Iter
             yield f"{crash.signal.value} for {victims} {place}"
         else:
             yield f"{crash.signal.value} for all ranks, with rank {' and '.join(ranks)} {place}"
-    if ranks_by_place and not attempt.error:
-        yield "restart" if crash.restart_ranks is None else f"restart with {counted(crash.restart_ranks, 'rank')}"
+
+
+def _describe_restart(crash: Crash, restarted: Attempt) -> str:
+    changes = []
+    if crash.restart_ranks is not None:
+        changes.append(counted(crash.restart_ranks, "rank"))
+    if restarted.resume_arguments:
+        changes.append(f"`{restarted.resume_arguments}`")
+    return f"restart with {' and '.join(changes)}" if changes else "restart"
 
 
 def _describe_point(point: Point, *, is_restart: bool) -> str:

@@ -1,7 +1,8 @@
 """Search the crashes of a job for one after which it does not resume correctly.
 
 An *example* is a list of one or two crashes. Hypothesis first draws single crashes, without repeats,
-and then pairs. The second crash of a pair is drawn from the points of the restarted attempt, so it
+and then pairs. The latest single crash is always tried, because only few crashes come after the last save.
+The second crash of a pair is drawn from the points of the restarted attempt, so it
 also hits code that runs only during recovery. Hypothesis shrinks a failure towards one crash of all
 ranks, at an early step.
 
@@ -209,6 +210,9 @@ class CrashSearch:
         """Return the simplest failing example that the search finds, if any."""
         count = self._limits.singles
         failure = self._find(st.tuples(_one_of(self._singles, count)), count, random)
+        if failure is None and self._singles:
+            latest = max(self._singles, key=lambda crash: crash.position.order)
+            failure = self._find(st.just((latest,)), 1, random)
         restarted = [example[0] for example, result in self.tried.items() if len(result.attempts) > 1]
         if failure is None and restarted and self._limits.pairs:
             firsts = st.sampled_from(sorted(restarted, key=self._singles.index))

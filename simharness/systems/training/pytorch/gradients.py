@@ -17,7 +17,8 @@ _EPSILONS_OF_TOLERANCE: Final = 4
 """For half precision, in which a single rounding exceeds `_MIN_TOLERANCE`."""
 _OTHER_SAMPLES: Final = (
     "the samples differ too. Either `one_worker` changes the global batch, or the order of the samples "
-    "depends on the number of ranks, or the sampler pads the epoch"
+    "depends on the number of ranks, or the sampler pads the epoch. Use a `DistributedSampler` with one rank too, "
+    "and a number of samples that the ranks divide"
 )
 
 

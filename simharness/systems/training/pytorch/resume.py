@@ -189,7 +189,9 @@ class _History:
         for number, step in enumerate(steps, skipped + 1):
             where = f"step {number}, rank {rank}"
             if number > len(self._expected[rank]):
-                raise ClaimFailedError(f"{where}: the uninterrupted run has ended after step {number - 1}")
+                raise ClaimFailedError(
+                    f"{where} is one too many: the uninterrupted run has ended after step {number - 1}"
+                )
             expected = self._expected[rank][number - 1]
             is_exact = number <= exact_steps
             has_same_bits = step.gradient == expected.gradient

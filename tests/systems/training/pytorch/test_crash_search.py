@@ -30,6 +30,12 @@ def test_the_only_save_of_a_long_job_is_usually_hit() -> None:
     assert found.count((torn,)) >= 15
 
 
+def test_the_crash_just_before_the_exit_is_always_tried() -> None:
+    """Only that crash shows a job that trains again after its final checkpoint."""
+    latest = Crash(position=Position(499))
+    assert search(crashes_of(500), 3, latest).find_failure(Random(0)) == (latest,)  # noqa: S311
+
+
 @pytest.mark.parametrize("seed", range(10))
 def test_a_search_of_that_size_tries_every_crash(seed: int) -> None:
     crashes = crashes_of(50)

@@ -59,6 +59,8 @@ class Attempt:
     """The rank that has failed first, whose output may explain `error`."""
     final_files: model_files.Survey = field(default_factory=dict)
     """The files that the attempt leaves in the checkpoint directory, with paths as in `FileChange`."""
+    resume_arguments: str = ""
+    """The arguments that `Job.resume` gave this attempt, for reports."""
 
 
 class _Rank:

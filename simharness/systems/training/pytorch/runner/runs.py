@@ -1,6 +1,7 @@
 """Run a job from an empty checkpoint directory to its end, restarting it after each crash."""
 
 import os
+import shlex
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -37,10 +38,10 @@ class Runner:
         ranks = self.job.ranks
         with self._workspace() as workspace:
             for crash in (*crashes, None):
-                arguments = self.arguments_for(ranks)
-                if attempts:
-                    arguments += restart_arguments(self.job.resume, workspace.checkpoints)
+                resume = restart_arguments(self.job.resume, workspace.checkpoints) if attempts else ()
+                arguments = self.arguments_for(ranks) + resume
                 attempt = self._attempt(workspace, ranks, arguments, crash=crash, number=len(attempts))
+                attempt.resume_arguments = workspace.with_short_paths(shlex.join(resume))
                 attempts.append(attempt)
                 if crash is None or attempt.error or not attempt.held_at:
                     break
