@@ -34,6 +34,8 @@ ROWS: Final = 32
 """A screen has 40 rows. The summary, pytest's last lines and the prompt take the others."""
 _MIN_SHARE: Final = 5
 """A section may always take this many rows, even if the report then exceeds `ROWS`."""
+_MIN_EVIDENCE_SHARE: Final = ROWS // 2
+"""The error itself says most, so the other sections must not crowd it out."""
 _CAUSES: Final = "what led to it:"
 _FAULTS_IN_ORDER: Final = "faults, in order (the full report has all steps as code)"
 
@@ -56,7 +58,7 @@ def full_report(
 
 def brief_report(failure: Failure, session: Session, history: History | None, *, has_page: bool) -> str:
     """Return the report for one screen."""
-    opening = [cut(failure.headline, 3 * COLUMNS)]
+    opening = [cut(failure.headline, 5 * COLUMNS)]
     ending = brief_ending(failure, session, has_page=has_page)
     evidence, steps = explanation(failure, session)
     if custom := story_class(failure.scenario).custom_report(failure, history):
@@ -76,10 +78,11 @@ def brief_report(failure: Failure, session: Session, history: History | None, *,
             context = [Section(_FAULTS_IN_ORDER, history.faults)]
             if not _calls_rules(failure):
                 steps = []
-        sections = [evidence, steps, _faults(failure, history, is_brief=True)]
+        evidence = clipped(evidence, max(share, _MIN_EVIDENCE_SHARE))
+        sections = [steps, _faults(failure, history, is_brief=True)]
         if context:  # the screen has no room to list the faults twice
             causes = causes._replace(rows=[row for row in causes.rows if row.style != "fault"])
-        body = _fit_sections(sections, context, causes, room)
+        body = evidence + _fit_sections(sections, context, causes, room - height(evidence))
     return without_controls("\n".join([*opening, *body, *ending]))
 
 

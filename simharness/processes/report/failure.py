@@ -45,6 +45,6 @@ def _program_lines(
         events = [item for item in events if item.event["kind"] != PROGRAM_FAILED or item.virtual_time_ns <= last_ns]
     return program_report(
         ((record.host_id, record.event) for record in events),
-        with_stalls=scenario.test is None,  # the report of a test function lists stalls under `faults`
+        with_fault_effects=scenario.test is None,  # the report of a test function lists them under `faults`
         is_hang=suggests_hang(verdict),
     )

@@ -115,7 +115,7 @@ def program_report(
     events: Iterable[PeerEvent],
     *,
     is_brief: bool = True,
-    with_stalls: bool = True,
+    with_fault_effects: bool = True,
     is_hang: bool = False,
 ) -> list[str]:
     """Return the lines that explain a failed run of programs: failures, arguments, lost data, stalls, and where each waits.
@@ -124,7 +124,7 @@ def program_report(
         events: The events of the run, each with its peer.
         is_brief: Say where threads wait only for a hang. If a test function has failed, end after its arguments, because its
             report lists the faults.
-        with_stalls: List the stalls, and the crashes beside them. False for a report that has its own list of faults.
+        with_fault_effects: List lost data, stalls and the crashes beside them. False if the report has its own list of faults.
         is_hang: Whether an assertion has failed because something never happened.
     """
     events = list(events)
@@ -148,9 +148,9 @@ def program_report(
     if is_brief and any(is_from_test_function(event) for _, event in failures.values()):
         return lines
 
-    power_cuts = [_effect_line(peer, event) for peer, event in _before_first_failure(events, "ProgramDataLost")]
-    lines += _last_lines("losses of unsynced data", power_cuts, _MAX_POWER_CUTS)
-    if with_stalls:
+    if with_fault_effects:
+        power_cuts = [_effect_line(peer, event) for peer, event in _before_first_failure(events, "ProgramDataLost")]
+        lines += _last_lines("losses of unsynced data", power_cuts, _MAX_POWER_CUTS)
         lines += _stall_lines(_before_first_failure(events, PROGRAM_STALLED), events)
     if is_hang or NO_RETURN in failures or not is_brief:
         lines += _waiting_lines(events)

@@ -69,7 +69,7 @@ def suggests_hang(verdict: Verdict) -> bool:
     has_minimum_count = bool(verdict.parameters.get("min"))
     # Only references to single events contain a colon, as in `events.ndjson:12`.
     cites_event = any(item.event_number is not None for item in verdict.evidence)
-    return has_minimum_count or not cites_event
+    return has_minimum_count or not cites_event or verdict.missed_update is not None
 
 
 def claim_of(verdict: Verdict) -> str:

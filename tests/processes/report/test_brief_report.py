@@ -10,7 +10,7 @@ from simharness.processes.report.program_report import program_report
 from simharness.pytest_plugin.reports import Report, format_reports
 from simharness.report.html.run_page import history_of
 from simharness.report.report_text import ROWS, brief_report
-from simharness.report.story.failure_history import History, HistoryRow
+from simharness.report.story.failure_history import History, HistoryRow, Section
 from simharness.report.story.run_report import record_run
 from simharness.report.story.short_text import height, without_library_frames
 from simharness.search.failures import Discovery, Failure
@@ -36,6 +36,14 @@ def test_a_long_report_fits_and_keeps_the_fault_and_the_best_row(failure, eviden
     assert all(part in text for part in ("assert 2 == 1", "KeyError", "process exit", "PUT /9 "))
     assert f"({39 - text.count('PUT')} more rows" in text
     assert height(re.findall("replay: .*", text)) == 1
+
+
+def test_the_sections_of_a_cluster_do_not_crowd_out_the_error(failure):
+    rows = [HistoryRow(at, 0, "a", f"event {at}", "write") for at in range(40)]
+    history = History(rows, sections=[Section(title, rows) for title in ("faults", "leaders", "log lines")])
+    evidence = tuple(f"output line {number}." for number in range(12))
+    text = brief_report(replace(failure, evidence=evidence), Session(Options()), history, has_page=True)
+    assert [line for line in evidence if line not in text] == []
 
 
 def test_faults_are_listed_in_order_if_their_steps_do_not_fit(failure):

@@ -92,4 +92,4 @@ def test_stalls_are_listed_with_the_crashes_or_not_at_all():
         "stalls:",
         "  db: thread 1 stalls for 2.000 ms after read",
     ]
-    assert program_report(events, with_stalls=False) == []
+    assert program_report(events, with_fault_effects=False) == []
