@@ -132,7 +132,7 @@ class Outages:
                 return f"{peer} must recover from its own crash"
         if any(self._is_recent(fault, mutations, now_ns) for fault in possible_causes):
             return None
-        return f"the faults ended more than {_RECOVERY_NS // NS_PER_S} s before it"
+        return f"the faults ended more than {_RECOVERY_NS // NS_PER_S} s before it, so {peer} should have recovered"
 
     def _contacts_of(self, peer: str) -> list[str]:
         """Return `peer` and every peer that it talks to, directly or indirectly.

@@ -187,8 +187,8 @@ def _untried_variants(fault_list: FaultList) -> Iterator[str]:
     untried = {entry.variant for entry in fault_list.entries} - tried
     if tried and untried:
         first, *others = [variant.value for variant in FaultVariant if variant in untried]
-        more = f" and {counted(len(others), 'other variant')}" if others else ""
-        yield f'"{first}"{more} of the list'
+        more = f" and {counted(len(others), 'other')}" if others else ""
+        yield f'the fault variant "{first}"{more}'
 
 
 def _untried_power_losses(fault_list: FaultList) -> Iterator[str]:

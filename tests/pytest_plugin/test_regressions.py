@@ -111,6 +111,14 @@ def test_a_service_test_that_lacks_a_package(tmp_path: Path, options: tuple[str,
     assert (done.returncode, said in done.stdout) == (code, True), done.stdout
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [(), ("-n", "2")])
+def test_the_summary_says_why_a_test_was_skipped(tmp_path: Path, options: tuple[str, ...]) -> None:
+    test = "import simharness as sim\ndef test_it():\n    raise sim.extension.UnavailableError('install pyton')"
+    done = run_pytest(project(tmp_path, test_needs=test), "-q", *options)
+    assert "simharness: skipped: install pyton" in done.stdout.splitlines()
+
+
 @pytest.mark.parametrize(("required", "code"), [("no-such-package", 2), ("pytest==1", 0)])
 def test_run_names_an_unmet_requirement(required: str, code: int, tmp_path: Path, capsys) -> None:
     """S25."""

@@ -91,7 +91,8 @@ _NO_TIME: Final = (
 )
 _TOO_SHORT: Final = (
     "the search was too short for any fault to have an effect: {}. Nothing failed, but that is not a Pass. "
-    "Raise the number of examples or the time (--sim-examples, --sim-seconds)"
+    "Raise the number of examples or the time (--sim-examples, --sim-seconds). "
+    "If that does not help, check that the peers still send messages when the faults begin"
 )
 
 

@@ -139,6 +139,8 @@ class _EventCountChecker(Checker):
             self.cut_short()
         elif count < self._min:
             self.note = f"the run has {count} such events"
+            if count == 0:
+                self.note += ". Check the name of the event, and that it is recorded from the start"
             self.conclude("Fail", whole_stream(end_ns))
         else:
             self.conclude("Pass")

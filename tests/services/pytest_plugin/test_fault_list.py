@@ -79,7 +79,7 @@ def test_the_gaps_are_those_of_the_search() -> None:
 def test_a_pass_names_the_outcomes_that_it_has_not_reached() -> None:
     entries = [Entry(site("COMMIT"), nth, variant) for variant in list(FaultVariant)[:3] for nth in (1, 2)]
     entries[0].mark_tried(2)
-    assert list(not_tried(FaultList(entries))) == ['"the caller dies after it" and 1 other variant of the list']
+    assert list(not_tried(FaultList(entries))) == ['the fault variant "the caller dies after it" and 1 other']
 
 
 def test_a_setting_is_suggested_only_where_it_is_missing() -> None:

@@ -123,7 +123,9 @@ class _IncarnationRulesChecker(Checker):
             return
         belief = f"{host} holds {member} {state} at incarnation {incarnation}"
         if incarnation > self._incarnations.get(member, incarnation):
-            self._fail("invented incarnation", f"{belief}, but {member} is at {self._incarnations[member]}", ref)
+            recorded = f"{member} has recorded only {self._incarnations[member]}"
+            advice = "A member must record a new incarnation before it sends it"
+            self._fail("invented incarnation", f"{belief}, but {recorded}. {advice}", ref)
         elif previous is not None and incarnation < previous:
             self._fail("stale update", f"{belief}, although it already knew incarnation {previous}", ref)
 
@@ -169,7 +171,10 @@ class _IncarnationRulesChecker(Checker):
             return
         members = sorted(self._reported.members)
         if missing := self._reported.describe_missing(INCARNATION_BUMPED, members):
-            next_step = "Record it when a member starts and when it refutes. Without incarnations, leave this check out"
+            next_step = (
+                "Record it when a member starts and when it refutes. "
+                "Without incarnations, leave this check out, as with `without=[membership.GossipFlap]`"
+            )
             self.inconclusive(missing.reason, next_step)
         elif missing := self._reported.describe_missing(TRANSITION, members):
             self.inconclusive(*missing)
