@@ -24,7 +24,7 @@ A hold that the job's policy imposed may be asked about at once. A late `call_st
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -47,6 +47,14 @@ Subject = tuple[str, str]
 """The kind of a question, and what it is about."""
 CLEANUP: Final = ("cleanup_completed", "job")
 """The report of a clean-up is not a question, but it is waited for in the same way."""
+
+
+class Asked(NamedTuple):
+    """When a question or clean-up report became due, and when it was actually recorded."""
+
+    kind: str
+    due_ns: int
+    at_ns: int
 
 
 class _Absence(msgspec.Struct):
@@ -98,6 +106,8 @@ class QuestionChecker:
     def __init__(self, checker: InvariantChecker, objects: Callable[[], Iterable[BackendObject]]) -> None:
         self._checker = checker
         self._objects = objects
+        self.asked: list[Asked] = []
+        """The timing of all questions so far, for tests."""
         self._absences = _Absences()
         self._clean_ns: int | None = None
         """When the first Find after a cancel was answered while the record was clean."""
@@ -173,6 +183,7 @@ class QuestionChecker:
         # Reporting an unfinished clean-up is a safety bug, which other invariants catch.
         if early_ns > 0 and is_clean(state):
             self._checker.fail(Invariant.LIVENESS, f"the clean-up is reported {early_ns} ns early")
+        self.asked.append(Asked(CLEANUP[0], at + early_ns, at))
 
     def _check_question(self, state: JobState, question: EscalationRaised) -> None:
         """Check that a question's cause exists and has lasted long enough."""
@@ -187,6 +198,7 @@ class QuestionChecker:
         due = since if asked_at_once else since + state.declared.timing.esc_age_ns
         if at < due:
             self._checker.fail(Invariant.LIVENESS, f"escalation {question.id} is raised {due - at} ns early")
+        self.asked.append(Asked(kind, due, at))
 
     def _wait_start(self, state: JobState, kind: str, subject: str) -> int | None:
         """Return when the wait for a question began, or None if the question has no cause.
