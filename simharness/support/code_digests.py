@@ -126,5 +126,5 @@ def _may_hold_sources(folder: Path) -> bool:
         return False
     if folder.joinpath("pyvenv.cfg").exists():  # a virtual environment
         return False
-    links_to_ancestor = folder.parent.resolve().is_relative_to(folder.resolve())
+    links_to_ancestor = folder.is_symlink() and folder.parent.resolve().is_relative_to(folder.resolve())
     return not links_to_ancestor

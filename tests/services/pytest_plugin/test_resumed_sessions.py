@@ -96,12 +96,12 @@ def stopwatch(self, seconds):
 TerminalObserver.stopwatch = stopwatch
 """
 _INTERRUPT_DIAGNOSIS = """
-from simharness.search import distinct_failures
+from simharness.services.consistency.findings import distinct_findings
 
 def diagnose(failure, kinds):
     raise KeyboardInterrupt
 
-distinct_failures.diagnose = diagnose
+distinct_findings.diagnose = diagnose
 """
 
 
