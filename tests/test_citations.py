@@ -61,11 +61,13 @@ def cited_files() -> Iterator[tuple[str, str]]:
                 yield path.relative_to(ROOT).as_posix(), path.read_text("utf-8", errors="replace")
 
 
+@pytest.mark.slow
 def test_every_citation_resolves() -> None:
     """Each cited section is a heading."""
     assert [line for path, text in cited_files() for line in unresolved(path, text)] == []
 
 
+@pytest.mark.slow
 def test_only_the_specification_cites_rulings() -> None:
     """A reader should find the reason beside the code, without looking up an id."""
     citations = [

@@ -48,6 +48,7 @@ def test_a_script_finds_its_helpers(script: Path) -> None:
     check_imports(script, [script.parent], system_folder=script.parents[2])
 
 
+@pytest.mark.slow
 def test_each_documented_command_has_the_same_form() -> None:
     files = [*COLLECTION.glob("*/README.md"), *COLLECTION.glob("*/findings/*/report.md"), *SCRIPTS]
     for file in files:

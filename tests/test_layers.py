@@ -134,11 +134,13 @@ def loaded_by(module: str) -> list[str]:
     return done.stdout.split()
 
 
+@pytest.mark.slow
 def test_every_import_is_allowed() -> None:
     """The harness imports no system; a system imports no other; an algorithm imports nothing of the harness."""
     assert broken(package_files()) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("folders", "unwanted"),
     [
@@ -170,6 +172,7 @@ def test_the_core_does_not_name_its_extensions() -> None:
     ] == []
 
 
+@pytest.mark.slow
 def test_no_cycle_passes_through_a_folder() -> None:
     harness = {file: text for file, text in package_files().items() if file.split("/")[1] in LEVELS}
     graph = sibling_graph(harness)
@@ -180,6 +183,7 @@ def test_no_cycle_passes_through_a_folder() -> None:
     assert list(TopologicalSorter(graph).static_order())
 
 
+@pytest.mark.slow
 def test_no_module_imports_itself_through_others() -> None:
     """Not even within a folder is there an import cycle."""
     graph = module_graph(package_files())

@@ -11,6 +11,7 @@ from tests.private_names import ADAPTER, private_names, sources_of
 ROOT = Path(__file__).parent.parent
 
 
+@pytest.mark.slow
 def test_the_list_has_each_use_with_its_file_and_a_reason() -> None:
     uses = tomllib.loads(ROOT.joinpath("tests/private_names.toml").read_text("utf-8"))["use"]
     assert all(use["reason"] for use in uses)

@@ -187,6 +187,7 @@ def test_names_of_any_bytes(simharness: Terminal) -> None:
     assert simharness("replay", said.json["runs"][0]["bundle"]).code == 0
 
 
+@pytest.mark.slow
 def test_a_failing_file_with_a_name_of_any_bytes(simharness: Terminal) -> None:
     """The scenarios, rows and pages that commands write about it are whole."""
     strange = simharness.directory.joinpath(os.fsdecode(b"x\xff\n.toml"))

@@ -31,6 +31,7 @@ class Easy(PlantedBug, frozen=True, kw_only=True):
         return Detection(runs=self.at, by="rule") if self.at <= budget else Detection(runs=budget)
 
 
+@pytest.mark.slow
 @needs_packages("systems/supervisor")
 def test_the_table(simharness: Terminal) -> None:
     """Bugs of two systems, in any case. The scenario file of each shows its bug."""

@@ -120,6 +120,7 @@ def test_a_kind_that_cannot_be_used_is_bad_input(simharness: Terminal, scenario:
     assert not simharness.directory.joinpath(".simharness").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("scenario", "rule", "detail"), _ABORTED.values(), ids=_ABORTED, indirect=["scenario"])
 def test_a_host_that_breaks_off_is_an_abort(simharness: Terminal, scenario: str, rule: str, detail: str) -> None:
     """Exit code 4 and no verdict, whatever it does: `run`, and `sweep` besides."""
@@ -190,6 +191,7 @@ def fresh() -> Iterator[None]:
 _BREAKS_OFF = "if now_ns > 300_000_000: raise ValueError('no more')\n        return []"
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("fresh")
 @pytest.mark.parametrize("scenario", [{"tick": _BREAKS_OFF}], indirect=True)
 def test_an_abort_shrinks(simharness: Terminal, scenario: str) -> None:
@@ -214,6 +216,7 @@ def test_an_abort_shrinks(simharness: Terminal, scenario: str) -> None:
     assert simharness(*replay[2:]).code == 4
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("fresh")
 @pytest.mark.parametrize(
     "scenario",

@@ -15,6 +15,7 @@ from tests.cli.test_foreign_bundles import COMMANDS, reseal
 ROW = {"seed": 0, "case": {}, "digest": "", "outcome": "Pass", "verdicts": {}, "failed": [], "faults": {}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "changed",
     [

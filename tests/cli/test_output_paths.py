@@ -78,6 +78,7 @@ def test_default_names() -> None:
     assert not any(name.startswith(".") or "/" in name for name in names)
 
 
+@pytest.mark.slow
 def test_two_sweeps_do_not_share_a_row_file(simharness: Terminal) -> None:
     """The second is told so before it runs anything; the file stays the first one's."""
     file = simharness.write("x.toml", HOLDS)
@@ -91,6 +92,7 @@ def test_two_sweeps_do_not_share_a_row_file(simharness: Terminal) -> None:
         RowFile(Path("rows.ndjson/rows"), RowFileHeader(sweep="x"))
 
 
+@pytest.mark.slow
 def test_a_sweep_that_is_interrupted_leaves_no_empty_file(
     simharness: Terminal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -111,6 +113,7 @@ def test_a_sweep_that_is_interrupted_leaves_no_empty_file(
     assert (said.code, said.err.splitlines()[2]) == (2, "rule: is not a regular file")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("place", "rule"), [("x.toml/out", "x.toml is not a directory"), ("/proc/out", "No such file or directory")]
 )

@@ -11,6 +11,7 @@ from simharness.search.shrink.signature import first_failure
 from tests.cli.support import BREAKS, Terminal
 
 
+@pytest.mark.slow
 def test_ctrl_c_during_a_shrink(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
     """`shrink` writes the smallest scenario so far. It fails like the original one, and shrinks further."""
     more = '[[mutations]]\nat_ns = 900_000_000\nkind = "peer_pause"\npeer = "a"\nduration_ns = 1_000_000\n'

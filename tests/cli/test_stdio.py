@@ -50,6 +50,7 @@ def test_output_that_cannot_be_written(simharness: Terminal) -> None:
     assert (code, err) == (2, "cannot write to standard output: No space left on device\n")
 
 
+@pytest.mark.slow
 def test_closed_streams(simharness: Terminal) -> None:
     """Without a standard output nothing is run; without a standard error the command still has its exit code."""
     simharness.write("x.toml", BREAKS)

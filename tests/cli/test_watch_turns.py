@@ -38,6 +38,7 @@ def one_turn(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> Path:
     return root
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_turn")
 def test_a_turn_says_that_it_runs_and_why_it_broke_off(simharness: Terminal) -> None:
     """In text and in JSON the exception's own text is there, not only the rule that it broke."""

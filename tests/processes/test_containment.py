@@ -158,6 +158,7 @@ def test_c_code_is_stopped_without_notifications() -> None:
     assert attempts_on_an_old_kernel(names, has_landlock=True) == dict.fromkeys(names, "")
 
 
+@pytest.mark.slow
 def test_no_bytecode_is_written_beside_the_source(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It goes to a temporary directory, so that only the first peer compiles the module."""
     tmp_path.joinpath("compiled_once.py").write_text("def main(): pass\n")

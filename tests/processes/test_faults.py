@@ -13,6 +13,7 @@ from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from tests.processes.running import S, run
 
 
+@pytest.mark.slow
 def test_a_partition_stalls_a_connection() -> None:
     cut = (Partition(at_ns=2 * S, peers_a=("a",), peers_b=("b",)), Heal(at_ns=8 * S))
     lines = run("talking:echo", peers=("a", "b"), mutations=cut, seconds=12).printed("b")

@@ -24,6 +24,7 @@ def test_objects_without_weak_references_keep_their_hashes() -> None:
     assert run("hashing:many_slots").printed() == ["True"]
 
 
+@pytest.mark.slow
 def test_no_container_keeps_a_hash_from_before_the_change() -> None:
     """Each dictionary, set and frozen set of the process finds all its keys, and weak references agree on each hash."""
     ran = run("hashing:stale_hashes")

@@ -17,6 +17,7 @@ from tests.processes.running import MS, run
 ABRUPT = "import os; from tests.processes.running import run; run('waiting:forever', seconds=3); os._exit(0)"
 
 
+@pytest.mark.slow
 def test_an_engine_that_ends_abruptly_leaves_no_file(tmp_path: Path) -> None:
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
     subprocess.run([sys.executable, "-c", ABRUPT], cwd=ROOT, env=environment, check=True, timeout=60)
@@ -38,6 +39,7 @@ def descendants() -> int:
     return len(found) - 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [20, pytest.param(1_000, marks=[pytest.mark.slow, pytest.mark.nightly])])
 def test_restarts_leave_nothing(count: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """After kills and restarts, there are as many processes, descriptors and files as after a run without them."""

@@ -40,6 +40,7 @@ def test_a_refused_program_leaves_nothing(simharness: Terminal, program: str, ru
     assert {name for name in simharness.tree() if not name.startswith("__pycache__")} == {"leaves.py"}
 
 
+@pytest.mark.slow
 def test_a_program_that_fails_is_a_fail(tmp_path: Path) -> None:
     """Also if it fails while its module is imported, and so does its scenario file."""
     tmp_path.joinpath("breaks.py").write_text("import no_such_module", "utf-8")
@@ -85,6 +86,7 @@ def test_a_program_gets_its_arguments(simharness: Terminal) -> None:
     assert """['--port', '8"0']""" in again.out
 
 
+@pytest.mark.slow
 def test_no_debugger_opens_after_the_end(tmp_path: Path) -> None:
     """The run says so."""
     said = run_process(
@@ -93,6 +95,7 @@ def test_no_debugger_opens_after_the_end(tmp_path: Path) -> None:
     assert "no debugger opened: the program of n1 did nothing after 5 s" in said.stdout
 
 
+@pytest.mark.slow
 def test_a_failed_program_fails_a_run_without_assertions(simharness: Terminal) -> None:
     """The short form of the file names the program once."""
     scenario = scenario_of("waiting:fails", peers=("a", "b"))
@@ -124,6 +127,7 @@ def test_the_failure_of_a_program_has_its_own_name(tmp_path: Path) -> None:
     assert result == ({"a0 no program fails": "Fail"}, "failure      KeyError at app.py:2")
 
 
+@pytest.mark.slow
 def test_ctrl_c_twice_while_programs_run(simharness: Terminal) -> None:
     """A terminal sends it to all processes of the command. Only the first one speaks, and it cleans up."""
     simharness.directory.joinpath("idle.py").write_text("import time\ndef main():\n    while True: time.sleep(1)\n")

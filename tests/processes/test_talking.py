@@ -1,10 +1,13 @@
 """Programs talk over the simulated network, with the standard library as it is."""
 
+import pytest
+
 from simharness.simulator.scenario.faults.network import Heal, Partition
 from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect, ProcessExit
 from tests.processes.running import S, run
 
 
+@pytest.mark.slow
 def test_asyncio_streams() -> None:
     ran = run("talking:echo", peers=("a", "b", "c"), seconds=4)
     assert [line.split()[:2] for line in ran.printed("c")] == [["HELLO", "0"]] * 4

@@ -15,6 +15,7 @@ from tests.search.test_hits import hits_of
 KILL = PeerKill(at_ns=S, peer="a")
 
 
+@pytest.mark.slow
 def test_reads_and_writes_are_short() -> None:
     """A message arrives in segments of real size, and a large one does not fit into the send buffer."""
     link = replace(LINK, jitter_stddev_ns=0)

@@ -52,6 +52,7 @@ def test_every_header_is_complete(name: str) -> None:
 SHORT_RUNS: Final = ("smoke/", "topology/", "raft/", "parity/")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=() if name.startswith(SHORT_RUNS) else pytest.mark.slow) for name in FILES]
 )
@@ -142,6 +143,7 @@ def has_a_twin(name: str) -> bool:
     return {header(twin).expected for twin in twins} == {"pass-now"}
 
 
+@pytest.mark.slow
 def test_every_fault_has_a_healthy_twin() -> None:
     """A file that passes and differs in nothing but the fault shows that it is the fault that fails."""
     assert [name for name in FILES if is_fault(name) and name not in NO_TWIN and not has_a_twin(name)] == []

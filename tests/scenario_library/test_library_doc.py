@@ -26,6 +26,7 @@ def test_the_failures_of_the_battery() -> None:
     assert told == {name: ", ".join(f"`{kind}`" for kind in sorted(failed(verdicts(name)))) for name in failing}
 
 
+@pytest.mark.slow
 def test_layer_a_table() -> None:
     """The three variants side by side."""
     table = {row[0]: row[1:] for row in ROWS if len(row) == 4}

@@ -329,6 +329,7 @@ class LosesPower(SimulationMachine):
     max_examples = 10
 
 
+@pytest.mark.slow
 def test_a_fault_counts_once():
     """The kill and the resurrection of a peer without power are no faults of their own."""
     stats, error = explore(LosesPower)

@@ -150,6 +150,7 @@ def test_no_kind_without_a_target(space, never):
     assert FAULTS["worker_exit"].is_possible(fault_state(stages()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("peers", "chosen"), [(["b"], {"b"}), ([StoringKind()], {"d", "e"})])
 def test_faults_hit_only_chosen_peers(peers, chosen):
     """They are named by id or by kind. A fault on links has one of them at an end. The same holds for faults after events."""
@@ -206,6 +207,7 @@ def test_the_quiet_phase_ends_what_would_last():
     assert all(map(now.is_up, "abcd"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["partition", "loss_burst", "duplicate_burst", "relay_peer_conn_down", "peer_kill"])
 def test_earlier_faults_do_not_change_later_draws(kind):
     """One choice sequence aims at the same peers whether or not a fault on somebody else came before."""
@@ -248,6 +250,7 @@ def test_what_is_drawn_has_the_types_of_the_contract(kind):
         assert msgspec.convert(msgspec.to_builtins(fault), type(fault), strict=True) == fault
 
 
+@pytest.mark.slow
 @given(whole_scenarios(meshes(peers=3), faults=faults(PeerKill, PeerResurrect), max_duration_ms=2_000))
 def test_a_drawn_restart_can_be_written_and_read(whole):
     """`preserve_state` is a boolean in the file."""
@@ -263,6 +266,7 @@ def _by_first_draw(strategy):
     return values
 
 
+@pytest.mark.slow
 def test_the_documented_ranges():
     """docs/reference/faults.md has the smallest and the largest value of each number that is drawn."""
     text = (

@@ -67,6 +67,7 @@ def search(observer: Observer, shrink_seconds: int | None = None) -> None:
         Lossy.TestCase("runTest").runTest()
 
 
+@pytest.mark.slow
 def test_a_failure_is_reported_before_it_shrinks() -> None:
     """The observer gets the first failing example, then smaller ones. The last one is raised."""
     observer = Recording(runs=0)
@@ -118,6 +119,7 @@ def test_only_a_failure_of_processes_with_many_faults_gets_the_longer_time_limit
     assert Options(shrink_seconds=5).seconds_to_shrink(large) == 5
 
 
+@pytest.mark.slow
 def test_a_failure_is_reported_before_its_second_run_and_hypothesis_repeats_nothing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -68,11 +68,13 @@ def result_of(run: sim.Run) -> str:
     return [event.event["text"] for event in run.trace.of_kind("ProgramPrinted") if event.host == "test"][-1]
 
 
+@pytest.mark.slow
 def test_both_runtimes_list_the_same_sites_and_only_inside_the_block(runtime: str) -> None:
     sites = [site for site in sites_in(save(runtime, "by_rename")) if "db" not in site]
     assert sites == ["api: create *", "api: write *", "api: rename state.json"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("how", "fault", "result"),
     [
@@ -93,6 +95,7 @@ def test_a_kill_with_a_delay_comes_after_the_turn(runtime: str) -> None:
     assert result_of(save(runtime, "in_place", later)).startswith("new,")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("runtime", ["program"], indirect=True)
 def test_a_bulk_write_and_a_file_without_a_name_do_not_flood_the_run(runtime: str) -> None:
     writes = [site for site in sites_in(save(runtime, "in_bulk")) if "write" in site and "db" not in site]
@@ -100,6 +103,7 @@ def test_a_bulk_write_and_a_file_without_a_name_do_not_flood_the_run(runtime: st
     assert len(writes) <= 35  # `tempfile` tries its directory once
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("runtime", ["program"], indirect=True)
 def test_a_thread_in_real_time_visits_no_site(runtime: str) -> None:
     sites = sites_in(save(runtime, "in_a_thread_of_c"))

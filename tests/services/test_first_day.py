@@ -25,6 +25,7 @@ def report_of(test) -> str:
     return "\n".join(run.first_failure.report)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("test", "advice"),
     [

@@ -21,6 +21,7 @@ from tests.services.test_runs import scenario_of
 from tests.stateful.running import project, run_pytest
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in vars(injected) if name.startswith("passes_")])
 def test_a_fault_by_hand_does_what_it_promises(name: str) -> None:
     run = sim.simulate(scenario_of(getattr(injected, name)))

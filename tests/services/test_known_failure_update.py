@@ -43,6 +43,7 @@ def with_faults(nth: int, *faults) -> sim.Scenario:
     return replace(scenario_of(has_two_blocks), triggered=tuple(Triggered(after=after, mutation=it) for it in faults))
 
 
+@pytest.mark.slow
 def test_each_fault_is_judged_by_its_own_block() -> None:
     run = sim.simulate(with_faults(1))
 

@@ -45,6 +45,7 @@ def sends_two_commands(world):
             connection.recv(100)
 
 
+@pytest.mark.slow
 def test_a_reply_is_named_by_its_request() -> None:
     """Otherwise a saved fault would move to another reply when the code gets one more request."""
     ((scenario, _),) = draw_from(scenarios_of(sends_two_commands.service_test, {}), ())

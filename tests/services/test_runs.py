@@ -23,6 +23,7 @@ def scenario_of(test) -> sim.Scenario:
     return scenario
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in vars(cases) if name.startswith("passes_")])
 def test_a_correct_function_returns_and_ends_the_run(name: str) -> None:
     """The functions assert what `world` promises."""
@@ -100,6 +101,7 @@ def with_fault(test, kind) -> sim.Scenario:
     return replace(scenario_of(test), triggered=tuple(triggered))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("test", "kind", "has_work"),
     [(cases.outlasts_a_shutdown, ProcessSignal, False), (cases.catches_an_error_of_a_block, ProcessExit, True)],

@@ -76,6 +76,7 @@ def test_faults_stay_in_their_blocks() -> None:
     assert faults > 10
 
 
+@pytest.mark.slow
 def test_an_explicit_example_runs_first() -> None:
     with pytest.raises(PropertyFailedError, match="123456 < 10"):
         cases.fails_its_example()
@@ -178,6 +179,7 @@ def test_modules_beside_the_test_win_over_those_of_the_working_directory(command
     assert done.returncode == 0, done.stdout
 
 
+@pytest.mark.slow
 def test_a_plain_fixture_crosses_into_the_peer() -> None:
     cases.takes_a_fixture(value={"size": [1.5]})
 

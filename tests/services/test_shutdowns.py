@@ -19,6 +19,7 @@ def test_a_kill_waits_for_a_shutdown_that_the_search_has_begun() -> None:
     assert errors_of(with_fault(shutdowns.restarts_hung_with_grace, ProcessSignal)) == ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "error"),
     [

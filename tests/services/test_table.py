@@ -47,6 +47,7 @@ def test_a_wrong_table_gets_one_error(table: dict | None, field: str, rule: str,
     assert rule in problem.rule
 
 
+@pytest.mark.slow
 def test_a_file_with_other_peers_than_the_code_is_no_pass() -> None:
     scenario = scenario_of(cases.sends_one_request)
     test = replace(scenario.test, services={"old": ServiceDecl()})

@@ -125,6 +125,7 @@ class Announcer(sim.Node):
             self.record(event)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("named", [MANY_EVENTS[:7], MANY_EVENTS[:8], MANY_EVENTS, ()], ids=len)
 def test_each_of_many_events_can_trigger_a_fault(named):
     """There are only seven ranks, which must not limit the number of events."""

@@ -58,6 +58,7 @@ class EverythingAtOnce(SimulationMachine):
     max_examples = 15
 
 
+@pytest.mark.slow
 def test_law_1_in_a_few_examples():
     """The emitted file gives the machine's own digest."""
     stats, error = explore(EverythingAtOnce, twice=True, profile=_few())

@@ -114,6 +114,7 @@ def test_a_healthy_space_passes_within_its_budget():
     assert stats.counters["latency_spike"] > 0
 
 
+@pytest.mark.slow
 def test_every_example_runs_twice_if_asked():
     """Law 3: `--sim-check-determinism` runs all of them again, from the emitted text, and finds one digest each."""
     stats, error = explore(HealthyStream, twice=True)
@@ -141,6 +142,7 @@ def test_the_text_of_a_failure_is_enough_to_replay_it(found):
     )
 
 
+@pytest.mark.slow
 def test_tests_never_share_a_folder(found):
     """Ids that differ in a character that no file name may hold get folders of their own."""
     _, error = found

@@ -123,6 +123,7 @@ class Handles(sim.SimulationMachine):
         assert not handle[0] or self.uses[id(handle)] < 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_steps_that_fill_a_bundle_go_although_others_draw_from_it(seed):
     """Their removal shifts the positions in the bundle, which all later steps must follow at once."""
@@ -166,6 +167,7 @@ class Pushes(_Small):
         self.submit(peer, "push", argument=value)
 
 
+@pytest.mark.slow
 def test_the_workload_shrinks_to_one_command(tmp_path):
     _, error = explore(Pushes)
     scenario = error.failure.scenario
@@ -185,6 +187,7 @@ class Watched(Pushes):
         assert all(item < 90 for host in self.hosts.values() for item in host.items)
 
 
+@pytest.mark.slow
 def test_a_broken_invariant_is_a_failure_like_any_other():
     stats, error = explore(Watched)
     assert str(error).startswith("items_are_small fails at ")
@@ -220,6 +223,7 @@ class Locks(_Small):
         self.call("a", "close", handle, self.data.draw(st.integers(80, 99)))
 
 
+@pytest.mark.slow
 def test_shrinking_keeps_what_the_rules_require():
     """`@initialize` stays, a bundle has its value first, and values that a rule draws itself shrink too."""
     _, error = explore(Locks)
@@ -227,6 +231,7 @@ def test_shrinking_keeps_what_the_rules_require():
     assert given == [("prepare", None, None), ("open", None, "handle"), ("close", "handle", 90)]
 
 
+@pytest.mark.slow
 def test_a_file_whose_steps_no_longer_fit_is_inconclusive(monkeypatch):
     """It tests nothing then, so it must not pass."""
     _, error = explore(Watched)
@@ -257,6 +262,7 @@ def test_teardown_runs_after_the_quiet_phase_and_may_give_commands():
     assert [kind_of(mutation) for mutation in error.failure.scenario.mutations] == ["command"]
 
 
+@pytest.mark.slow
 def test_the_faults_of_a_users_rule_shrink():
     class Killer(_Small):
         scenarios = sim.meshes(COUNTER, peers=3)
@@ -288,6 +294,7 @@ def test_a_rule_that_fails_only_once_is_no_pass():
     assert "the same steps passed when they ran again" in str(explore(Flaky)[1])
 
 
+@pytest.mark.slow
 def test_assume_abandons_an_example():
     class Assumes(Pushes):
         @rule(peer=sim.peers(), value=st.integers(0, 100))
@@ -397,6 +404,7 @@ class History(_Small):
         self.call(peer, "read")
 
 
+@pytest.mark.slow
 def test_commands_and_answers_are_a_history():
     _, error = explore(History)
     given = [(command.call, command.argument) for command in commands(error.failure.scenario)]
@@ -455,6 +463,7 @@ class Pairs(_Small):
         assert sum(pair) == 2
 
 
+@pytest.mark.slow
 def test_a_file_passes_although_the_fix_changes_the_values_of_a_bundle(monkeypatch):
     monkeypatch.setattr(Counter, "recv", lambda _self, message, _now_ns: [sim.host.Answer(message.id, 5)])
     _, error = explore(Pairs)
@@ -515,6 +524,7 @@ def test_a_host_that_cannot_be_built_is_a_failure_with_a_file(monkeypatch):
     assert (error.failure.kind, "KeyError" in str(error)) == ("engine_abort", True)
 
 
+@pytest.mark.slow
 def test_many_abandoned_examples_are_mentioned():
     class Assumes(_Small):
         @rule(fits=st.booleans())

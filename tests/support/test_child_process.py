@@ -41,6 +41,7 @@ def test_stop_kills_after_the_grace_period() -> None:
     assert child.returncode == -signal.SIGKILL
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "grace_s", "last_output"),
     [

@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from simharness.support import own_package
 
 PACKAGE = Path(own_package.PACKAGE)
@@ -26,6 +28,7 @@ def test_each_module_in_a_string_exists() -> None:
     assert [path for path in paths if not path.is_dir() and not path.with_suffix(".py").is_file()] == []
 
 
+@pytest.mark.slow
 def test_no_other_module_climbs_up_from_its_own_file() -> None:
     climbs = re.compile(r"\(__file__\)(\.resolve\(\))?\.parent|dirname\(__file__|(?<!\.)__file__\.removesuffix")
     files = {file.name for file in PACKAGE.rglob("*.py") if climbs.search(file.read_text("utf-8"))}

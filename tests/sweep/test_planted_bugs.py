@@ -51,12 +51,14 @@ def test_a_bug_is_found_twice_in_the_same_way(name: str) -> None:
     assert bug.search(bug.budget) == found
 
 
+@pytest.mark.slow
 def test_a_search_leaves_the_session_alone() -> None:
     """The bug is off again for what runs later in the process."""
     assert PAUSE.search(1).runs == 1
     assert session_options.current().options.overrides.bugs == ()
 
 
+@pytest.mark.slow
 def test_a_wrong_search_result_is_reported() -> None:
     """Another assertion, a scenario that is too large, and a file that shows something else."""
     other = replace(PAUSE, found_by=("message_size_bounded",))
@@ -70,6 +72,7 @@ def test_a_wrong_search_result_is_reported() -> None:
     assert check_scenario_file(repaired).problems == (f"the shrunk file does not show {found.by}",)
 
 
+@pytest.mark.slow
 def test_a_file_that_fails_without_its_bug_is_wrong() -> None:
     """The claim is about the shrunk file as it is written."""
     found = PAUSE.search(PAUSE.budget)

@@ -94,6 +94,7 @@ def test_totals_keep_the_first_failing_row_and_silent_faults() -> None:
     assert totals.faults_without_effect == ("heal",)
 
 
+@pytest.mark.slow
 def test_lost_determinism_is_seen(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """One seed in twenty runs twice; member order that changes within a process fails the sweep, and the first line says so."""
     assert TWICE_EVERY == 20
@@ -164,6 +165,7 @@ def test_killed_and_taken_up(tmp_path: Path) -> None:
     assert hard.read_bytes() == calm.read_bytes()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first", "second"),
     [
@@ -210,6 +212,7 @@ def test_a_row_that_was_changed_is_refused(
     assert file.read_bytes() == before
 
 
+@pytest.mark.slow
 def test_a_file_without_a_whole_line_is_kept(tmp_path: Path) -> None:
     """What does not begin as a row does is somebody else's, and is not cut away as a torn line."""
     file = tmp_path / "notes"
@@ -241,6 +244,7 @@ def test_a_failing_seed_is_named_written_and_shrunk(
     )
 
 
+@pytest.mark.slow
 def test_a_failure_of_a_check_is_written_and_shrunk(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -306,6 +310,7 @@ def test_the_required_counters_of_a_property(simharness: Terminal, monkeypatch: 
     assert (said.code, said.json["uncovered"]) == (3, ["no event:Never"])
 
 
+@pytest.mark.slow
 def test_exit_codes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """0 clean, 1 a violation, 3 only Inconclusive left or a fault that never had an effect."""
     monkeypatch.chdir(tmp_path)

@@ -97,6 +97,7 @@ def test_a_seed_gives_the_same_example_in_each_process(simharness: Terminal) -> 
     assert len({line.partition(b"scenario_sha256")[2][:70] for line in rows[0].splitlines()[1:]}) == 10
 
 
+@pytest.mark.slow
 def test_a_failing_example_is_written_and_shrunk(simharness: Terminal) -> None:
     """The file fails in the same way."""
     target = write(simharness, "test_few", most=3)
@@ -167,6 +168,7 @@ def test_an_example_over_the_limit_of_its_property_is_aborted(simharness: Termin
     assert simharness(*first["replay"].split()[1:]).code == 4
 
 
+@pytest.mark.slow
 def test_a_file_of_one_foreign_line_is_kept(simharness: Terminal) -> None:
     """It begins like a row and has no line end, as a row has that was cut off."""
     notes = simharness.directory / "notes.json"
@@ -196,6 +198,7 @@ def test_rows_of_other_code_are_refused(simharness: Terminal, changed: str) -> N
     assert (said.code, "its rows come from different code" in said.err) == (2, True)
 
 
+@pytest.mark.slow
 def test_a_row_file_may_be_deleted_during_the_sweep(tmp_path: Path) -> None:
     with RowFile(tmp_path / "rows", RowFileHeader(sweep="x")) as file:
         file.append({"seed": 0})
@@ -223,6 +226,7 @@ def test_what_a_check_prints_is_no_part_of_the_json(simharness: Terminal) -> Non
     assert (said.json["outcomes"], "noise" in said.err) == ({"Pass": 1}, True)
 
 
+@pytest.mark.slow
 def test_swim_options_need_a_swim_peer(simharness: Terminal) -> None:
     """Else the summary would name a bug that no run had."""
     said = simharness("sweep", "raft_under_faults", "--seed", "0", "--bug", "ONE_STEP_REFUTE")
@@ -323,6 +327,7 @@ def test_an_interrupted_shrink_keeps_its_result(simharness: Terminal, monkeypatc
     assert simharness("run", said.err.splitlines()[1].split()[2], "--json").code == 1
 
 
+@pytest.mark.slow
 def test_failing_rows_of_fixed_code_are_refused(tmp_path: Path) -> None:
     """The fix changes the first row, and not the last one."""
 

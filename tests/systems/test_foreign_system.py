@@ -107,6 +107,7 @@ def test_a_property_is_swept_and_finds_its_bug(simharness: Terminal) -> None:
     assert (said.code, [(row["found"], row["without_bug"]) for row in said.json]) == (0, [(True, "Pass")])
 
 
+@pytest.mark.slow
 def test_a_target_is_swept(simharness: Terminal) -> None:
     """It has all options of `sweep`, although it only implements `run`."""
     sweep = ("sweep", "queues", "--seeds", "0..4", "--jobs", "1", "--twice", "--shrink", "--json")

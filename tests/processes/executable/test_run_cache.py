@@ -185,6 +185,7 @@ def turns_of(root: FakeTracer, steps: Sequence[Step], **options: Any) -> int:
 STEPS: Final = st.lists(st.tuples(st.integers(0, 1), st.integers(0, 5)) | st.just(END_START), max_size=12)
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(st.integers(0, 20), st.integers(0, 30), STEPS), max_size=20))
 def test_any_sequence_of_runs_gets_the_replies_of_cold_runs(edits: list[tuple[int, int, list[Step]]]) -> None:

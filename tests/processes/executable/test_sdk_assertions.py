@@ -95,6 +95,7 @@ def output_of(folder: Path, *words: str) -> str:
     return done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_only_violations_fail_even_if_the_process_dies_at_once(run_script) -> None:
     ran = run_script(
         f"""{IMPORTS}
@@ -115,12 +116,14 @@ os._exit(0)
     assert ran.failures()[0].startswith('  File "app.py", line 7, in <module>\n    always_greater_than(1, 2, "order")')
 
 
+@pytest.mark.slow
 def test_a_violation_during_the_shutdown(run_script) -> None:
     source = f"{IMPORTS}signal.signal(signal.SIGTERM, lambda *_: unreachable('stop') or os._exit(0))\ntime.sleep(99)"
     ran = run_script(source, mutations=(ProcessSignal(at_ns=5 * S, peer="a"),))
     assert errors(ran) == ['unreachable("stop") is reached']
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "library",
     [
@@ -134,6 +137,7 @@ def test_a_template_does_not_swallow_the_violation_of_an_import(run_script, libr
     assert errors(run_script("import library", preload=["library"])) == ['always("m") is false']
 
 
+@pytest.mark.slow
 def test_goals_include_calls_that_never_run(run_script) -> None:
     ran = run_script(f"{IMPORTS}sometimes(True, 'a')\nsometimes(False, 'b')\nif False:\n    reachable('c', {{}})")
     goals = ran.of("a", "ProgramGoal")
@@ -164,6 +168,7 @@ def test_children_may_truncate_the_file_and_split_their_records() -> None:
     assert errors(run({"a": shell(script)})) == ['always("child") is false', 'always("m") is false']
 
 
+@pytest.mark.slow
 def test_a_writer_may_change_the_mode_and_never_flush() -> None:
     """The C++ SDK does both."""
     code = f"""

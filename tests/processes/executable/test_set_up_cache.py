@@ -68,6 +68,7 @@ def test_a_long_step_shows_its_time_and_its_latest_output(monkeypatch: pytest.Mo
     assert "setting up a, step 1 of 1, 20 s so far: migrating" in messages
 
 
+@pytest.mark.slow
 @needs()
 def test_a_run_is_the_same_whichever_steps_were_cached(tmp_path: Path) -> None:
     facts = "date +%N >> log; ls -li --full-time >> log; od -N4 /dev/urandom >> log"

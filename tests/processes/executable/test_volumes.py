@@ -21,6 +21,7 @@ def sharing(*arguments: str) -> dict[str, Any]:
     return python("-S", str(ROOT / "tests/processes/apps/sharing.py"), *arguments, **SHARED)
 
 
+@pytest.mark.slow
 def test_only_peers_that_list_a_volume_see_it_and_each_run_starts_empty() -> None:
     status = "stat -c '%d %i %y' /shared/link /shared/d/file - < /shared/link"
     peers = {

@@ -311,6 +311,7 @@ def test_any_split_gives_the_same_result(name, sizes, segment_size):
     assert (visits_of([first, *pieces]), sorted(described(packets_of(TURNS[name], segment_size)))) == whole(name)
 
 
+@pytest.mark.slow
 @settings(max_examples=40, database=None, derandomize=True, deadline=None)
 @given(st.sampled_from(list(TURNS)), st.data())
 def test_damaged_data_raises_no_error(name, data):

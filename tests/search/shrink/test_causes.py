@@ -50,6 +50,7 @@ def _explain(scenario: Scenario, max_runs: int = 400) -> tuple[list[tuple[str, l
     return needed_faults(found), found
 
 
+@pytest.mark.slow
 def test_a_forgotten_vote() -> None:
     """Three faults are needed. After both servers have restarted, nothing but a timeout is left to chance."""
     needed, found = _explain(sim.load(ROOT / "scenarios/raft/forgotten_vote.toml"))

@@ -205,6 +205,7 @@ def kill_is_reported(run: Trace) -> CheckResult:
     return CheckResult(1, [] if run.of_kind("PeerDown") else run.events[:1])
 
 
+@pytest.mark.slow
 def test_a_check_may_wait_for_the_effect_of_a_fault() -> None:
     """Without the kill, correct code would report nothing either. The file can allow to remove it."""
     scenario = replace(noisy(), assertions=(with_parameters(kill_is_reported),))

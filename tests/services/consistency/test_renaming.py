@@ -77,6 +77,7 @@ SQLITE_FALSE_ALARMS = [
 """In each pair, a response can have the id that the other request has inserted. Each is a strict xfail below."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("schema", Schema)
 @pytest.mark.parametrize("count", [10, pytest.param(1_000, marks=[pytest.mark.slow, pytest.mark.nightly])])
 def test_the_verdict_on_generated_applications_is_true(schema: Schema, count: int) -> None:

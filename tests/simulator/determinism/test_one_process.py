@@ -65,6 +65,7 @@ def test_runs_side_by_side_do_not_meet() -> None:
     assert [content(sink) for _, sink in runs] == alone
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_another_seed_is_another_run(name: str) -> None:
     """§7.2: the seed reaches the run; equal digests of equal seeds would prove nothing otherwise."""

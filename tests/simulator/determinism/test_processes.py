@@ -67,6 +67,7 @@ def reference(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathF
     return scenario, bundle(scenario, HERE, tmp_path_factory.mktemp("reference") / "run")
 
 
+@pytest.mark.slow
 def test_the_reference_is_worth_comparing(reference: tuple[str, dict[str, bytes]]) -> None:
     """B01: events, snapshots of every peer, verdicts and the manifest are there."""
     scenario, files = reference
@@ -76,6 +77,7 @@ def test_the_reference_is_worth_comparing(reference: tuple[str, dict[str, bytes]
     assert len(peers) == (8 if "ring8" in scenario else 4)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "surroundings",
     [

@@ -548,6 +548,7 @@ def plain(log: Log) -> list[Any]:
     return [(type(record), record) for record in log.records]
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(mutations=st.lists(ANY, max_size=6), pieces=st.integers(1, 9))
 def test_injected_is_declared(mutations: list[Mutation], pieces: int) -> None:

@@ -46,6 +46,7 @@ def test_busy_relay_equals_the_oracles(seed: int) -> None:
         assert fast == slow
 
 
+@pytest.mark.slow
 @pytest.mark.spec("§5.7", "Determinism")
 @settings(max_examples=30)
 @given(rng=RANDOMS, steps=STEPS)
@@ -67,6 +68,7 @@ def test_relay_records_repeat(rng: Random, steps: int) -> None:
     assert streams[0] == streams[1]
 
 
+@pytest.mark.slow
 @pytest.mark.spec("§5.7", "Latency is additive")
 @settings(max_examples=50)
 @given(rng=RANDOMS, steps=STEPS)

@@ -215,6 +215,7 @@ def test_loss_is_monotone_and_independent(low: int, high: int, seed: int) -> Non
     assert all(more or not less for less, more in zip(*lost, strict=True))
 
 
+@pytest.mark.slow
 @pytest.mark.spec("§5.7", "Bandwidth serializes")
 @settings(max_examples=60)
 @given(rng=RANDOMS, steps=st.integers(0, 30))
@@ -299,6 +300,7 @@ def test_a_lost_send_never_cools_the_link() -> None:
     assert brief(arrive(network.send("a", "b", 0, 110)).notices)[0] == (50, "CacheStateChange", "idle_cooled")
 
 
+@pytest.mark.slow
 @pytest.mark.spec("§5.7", "Cache transitions are observable")
 @settings(max_examples=60)
 @given(rng=RANDOMS, steps=st.integers(0, 30))

@@ -117,6 +117,7 @@ def interleaved(seed: int, bugs: Bugs = NO_BUGS) -> bool:
     return True
 
 
+@pytest.mark.slow
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=200)
 def test_resolved_is_durable_and_not_old(seed: int) -> None:

@@ -176,6 +176,7 @@ def broken(files: Files, clients: list[Client]) -> dict[int, Batch]:
     return {version: events for version, events in told if now.get(version) != events}
 
 
+@pytest.mark.slow
 @given(seed=st.integers(0, 2**32))
 @settings(max_examples=150)
 def test_what_was_acknowledged_stays(seed: int) -> None:

@@ -190,6 +190,7 @@ def test_a_malformed_event_is_refused(assertion, kind, fields, message):
         judged(assertion, joined().event(10, "b", kind, **fields))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "outcomes"), [("healthy", ["Pass"] * 4), ("flap", ["Fail", "Inconclusive", "Pass"])])
 def test_a_program_that_prints_events(name, outcomes, monkeypatch):
     folder = Path(__file__).with_name("own_swim")

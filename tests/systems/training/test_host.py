@@ -350,6 +350,7 @@ def test_guards_end_the_run() -> None:
     assert (caught.value.host_id, caught.value.at_ns) == ("a", 10**9 + 5)
 
 
+@pytest.mark.slow
 def test_swim_needs_no_numpy(tmp_path: Path) -> None:
     """Neither checking nor running a SWIM scenario imports numpy or the training system."""
     code = (

@@ -51,6 +51,7 @@ def test_a_schedule_made_for_a_bug_finds_it(name: str) -> None:
     assert failing_in(DIRECTED[name]({})) == ()
 
 
+@pytest.mark.slow
 def test_a_bug_that_needs_no_fault_shrinks_to_none() -> None:
     """The shrunk scenario breaks the same invariant, and no other."""
     bug = planted("PAD_SHORT_BATCH", "ps")

@@ -73,6 +73,7 @@ def test_every_job_is_judged_by_everything(name: str) -> None:
     assert progress.min_steps >= 15
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("strategy", ["ring", "ps"])
 def test_storm_bytes(strategy: str) -> None:
     """§7.6: one digest for forty steps under every kind of fault, weights included."""

@@ -61,6 +61,7 @@ def test_a_seed_is_one_job_and_one_schedule(seed: int) -> None:
     assert scenario_of(cases[0]) == scenario_of(cases[0])
 
 
+@pytest.mark.slow
 def test_the_space() -> None:
     """One to twelve workers, small ones often; every kind of fault; never equal batches; everything over before the quiet phase."""
     scenarios = [scenario_of(JobSeed(seed, "ring", "own")) for seed in range(150)]
@@ -252,6 +253,7 @@ def test_a_tolerance_below_the_normal_range_makes_a_ratio_all_the_same() -> None
 INFINITE, NO_NUMBER, WHOLE = "000000000000f07f", "000000000000f87f", "000000000000f03f"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("vector", [INFINITE, NO_NUMBER, "", "00", WHOLE * 99], ids=lambda text: text[-16:])
 def test_vectors_that_are_no_state_are_a_row(vector: str) -> None:
     """Infinite, no numbers, too few or too many: invariant 1 says so."""

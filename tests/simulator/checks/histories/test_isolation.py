@@ -242,6 +242,7 @@ def _reads(operation: Operation, key: int) -> list[tuple]:
     return [result for step, result in steps if step == ("read", key, None)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_final_read", [True, False])
 @pytest.mark.parametrize("size", [100, pytest.param(10_000, marks=[pytest.mark.slow, pytest.mark.nightly])])
 def test_the_checker_agrees_with_a_brute_force_search(size: int, has_final_read: bool) -> None:

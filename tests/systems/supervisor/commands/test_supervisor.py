@@ -43,6 +43,7 @@ def test_a_violation_says_so_first_and_names_its_replay(simharness: Terminal) ->
     assert simharness(*printed_command(said.out, "replay"), "--json").json["violated"] == "4"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", ["drawn", "mixed"])
 def test_the_emitted_file_is_the_run(simharness: Terminal, size: str) -> None:
     """Also that of a large world."""

@@ -81,6 +81,7 @@ def unique_per_key(one: Judged) -> None:
     assert later[-1] == "SupervisorViolation"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", SHAPES)
 def test_the_three_agree(shape: Shape) -> None:
     """Ten seeds in each shape."""

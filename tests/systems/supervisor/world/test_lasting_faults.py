@@ -77,6 +77,7 @@ def test_short_outages_do_not_add_up(seed: int) -> None:
     assert not job.record.escalations
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["Release", "Requeue"])
 def test_a_call_that_is_refused_for_ever(seed: int, call: str) -> None:
     """One question, and few tries while it is open. After the answer the call is tried again at once."""

@@ -1,5 +1,7 @@
 """Minimised failures are short, and say what happens."""
 
+import pytest
+
 from simharness.systems.supervisor.config import SupervisorBug
 from simharness.systems.supervisor.world.minimise import Minimised, minimise
 from simharness.systems.supervisor.world.params import Shape
@@ -13,6 +15,7 @@ def small(seed: int, shape: Shape, bug: SupervisorBug) -> Minimised:
     return minimise(run(seed, shape, bugs=bugs, keep=True), bugs=bugs)
 
 
+@pytest.mark.slow
 def test_the_schedule_names_what_the_environment_does() -> None:
     """The node of the object is lost, and nothing else is needed; no process of the environment runs."""
     found = small(0, "kubeflow", SupervisorBug.STOP_BEFORE_FENCE)
@@ -23,6 +26,7 @@ def test_the_schedule_names_what_the_environment_does() -> None:
     assert {entry.target for entry in found.run.schedule if entry.verb == "run"} == {"sup0"}
 
 
+@pytest.mark.slow
 def test_the_world_becomes_simple() -> None:
     """A reply is lost in a world with many fault kinds; the schedule then says which, and needs none of them."""
     found = small(53, "slurm", SupervisorBug.UNKNOWN_MEANS_REFUSED).run

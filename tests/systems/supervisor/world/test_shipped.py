@@ -194,6 +194,7 @@ def test_a_regression_fails_with_its_bug_alone(name: str) -> None:
     fails_by(f"regressions/{name}", bug, invariant)
 
 
+@pytest.mark.slow
 def test_the_command_line_names_the_invariant(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """A shipped scenario with a rule switched off exits with 1 and says so; a bundle of it is judged alike (§21, step 8)."""
     text = PLACE.joinpath("lost_start.toml").read_text("utf-8")

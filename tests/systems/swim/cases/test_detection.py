@@ -160,6 +160,7 @@ def stale_verdicts(done: Run, kill_ns: int) -> list[int]:
     return [event["sequence"] for event in timeouts if event.at_ns > kill_ns and event["sequence"] in before]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("apart", [False, True])
 def test_a21_an_own_pause_is_nobody_elses_silence(apart: bool) -> None:
     """A21 at every phase of a probe: the frozen node convicts nobody; it is convicted meanwhile, and taken back.
@@ -175,6 +176,7 @@ def test_a21_an_own_pause_is_nobody_elses_silence(apart: bool) -> None:
         assert done.outcomes == ["Pass"], phase
 
 
+@pytest.mark.slow
 def test_a21_the_deployed_rule_counts_the_pause() -> None:
     """A21: with `OWN_PAUSE_COUNTED` old probes time out after the freeze, and at some phase a healthy peer is suspected."""
     stale = suspected = 0

@@ -33,6 +33,7 @@ def cluster(**config: Any) -> sim.Scenario:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lifeguard", [False, True])
 def test_the_node_keeps_the_rules(*, lifeguard: bool) -> None:
     """The scenario of the other tests breaks no rule by itself."""

@@ -29,6 +29,7 @@ def there(event: dict[str, Any], *dialled: str) -> dict[str, Any]:
     return record
 
 
+@pytest.mark.slow
 @settings(max_examples=400)
 @given(event=events())
 def test_there_and_back(event: dict[str, Any]) -> None:

@@ -20,6 +20,7 @@ MESH = str(ROOT / "scenarios" / "smoke" / "mesh3.toml")
 DDP = str(ROOT / "tests/systems/training/report/data/ddp.json")
 
 
+@pytest.mark.slow
 def test_scenarios(simharness: Terminal) -> None:
     """A clean run passes; with a bug the first line names it, the exit code is 1, and the run says when it broke."""
     said = simharness("training", "scenarios", OWN)
@@ -35,6 +36,7 @@ def test_scenarios(simharness: Terminal) -> None:
     assert "at hub: train_update_matches_reference" in said.out
 
 
+@pytest.mark.slow
 def test_scenarios_as_json(simharness: Terminal) -> None:
     """The document's form; null where nothing broke."""
     said = simharness("training", "scenarios", OWN, "--bug", "UNWEIGHTED_MEAN", "--json")

@@ -23,6 +23,7 @@ def crashes_of(steps: int) -> list[Crash]:
     return [Crash(position=position) for position in (*positions, *(Position(7, change) for change in (1, 2, 3)))]
 
 
+@pytest.mark.slow
 def test_the_only_save_of_a_long_job_is_usually_hit() -> None:
     """A uniform draw would hit it in one search of forty."""
     torn = Crash(position=Position(7, 2))

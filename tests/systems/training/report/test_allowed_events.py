@@ -80,6 +80,7 @@ def test_3_a_contribution_of_the_dead_counts(end: str) -> None:
     assert ("w1", 4) in [(each[0], each[3]) for each in commit["contributions"]]
 
 
+@pytest.mark.slow
 def test_4_a_stale_message_is_refused() -> None:
     """Entry 4: late, doubled, of another step: it is refused and changes nothing."""
     assert counts("lossy")["stale chunk refused"] > 0
@@ -115,6 +116,7 @@ def test_8_a_dead_branch_is_held_for_a_while(end: str) -> None:
     assert found["rollback"] == 1
 
 
+@pytest.mark.slow
 @both
 def test_9_orphans_and_other_owners(end: str) -> None:
     """Entry 9: the samples of an absent owner wait for it, and are orphans if the epoch ends first; shared ones change hands."""

@@ -44,6 +44,7 @@ def test_the_ring_pays_for_its_commit() -> None:
         assert float(apart) == pytest.approx(2 * LINK.alpha_ns, rel=0.02)
 
 
+@pytest.mark.slow
 def test_the_crossover() -> None:
     """The formula gives the design's figures, tends to 2 alpha B, and is where two runs cross."""
     found = [int(bench.crossover_explained(workers, LINK)) for workers in (2, 4, 8, 16)]

@@ -76,6 +76,7 @@ def test_the_largest_seed_is_one() -> None:
         reports.decode(with_leaf(place, 2**64), "report.json")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("place", "value"),
     [

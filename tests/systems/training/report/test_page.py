@@ -96,6 +96,7 @@ def test_parts_stand_in_their_order() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_no_table_has_two_tags() -> None:
     """Assumed and simulated figures stand apart; words that come from data are escaped."""
     words = ("assumed", "simulated")
