@@ -78,6 +78,7 @@ def all_claims() -> tuple[Claim, ...]:
     return tuple(claims({path: text for path, text in texts.items() if "mark.spec" in text}))
 
 
+@pytest.mark.slow
 def test_every_paragraph_names_a_test() -> None:
     """§4.10, §5.7, §5A.5, §6.4, §6A.6, §8.4, §9.6 and §10.5, paragraph by paragraph."""
     assert faults(list(all_claims()), required()) == []

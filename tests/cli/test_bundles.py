@@ -75,6 +75,7 @@ def test_diff_shows_the_bundle_divergence_with_context(simharness: Terminal) -> 
     assert simharness("diff", one, two).code == 1
 
 
+@pytest.mark.slow
 def test_diff_finds_a_difference_in_verdicts_alone(simharness: Terminal) -> None:
     """Equal events under other assertions differ in `verdicts.json`."""
     simharness.bundle("one", HOLDS)

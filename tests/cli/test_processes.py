@@ -29,6 +29,7 @@ def _start_and_wait(directory: Path, *argv: str, partial: str = ".x.0.partial") 
     return process
 
 
+@pytest.mark.slow
 def test_a_killed_run_leaves_no_bundle(simharness: Terminal) -> None:
     """After SIGKILL nothing stands under the final name; the next run takes its place."""
     simharness.write("long.toml", duration_ns=ENDLESS_NS)
@@ -46,6 +47,7 @@ def test_a_killed_run_leaves_no_bundle(simharness: Terminal) -> None:
     ]
 
 
+@pytest.mark.slow
 def test_an_old_bundle_outlives_a_killed_run(simharness: Terminal) -> None:
     """A bundle stays whole until its successor is."""
     simharness.bundle("x", HOLDS)
@@ -59,6 +61,7 @@ def test_an_old_bundle_outlives_a_killed_run(simharness: Terminal) -> None:
     assert simharness("replay", "x").code == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("more", [(), ("--keep-partial",)])
 def test_an_interrupted_run_exits_with_130(simharness: Terminal, more: tuple[str, ...]) -> None:
     """Ctrl-C is one word, no traceback and no leftovers; with `--keep-partial` what was written is kept."""
@@ -100,6 +103,7 @@ def test_ctrl_c_while_the_command_is_loaded(tmp_path: Path) -> None:
     assert (said.returncode, said.stdout, said.stderr) == (130, "", "interrupted\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_a_run_that_is_told_to_end(simharness: Terminal, number: signal.Signals) -> None:
     """SIGTERM and SIGHUP do what Ctrl-C does; the directory that was made for the bundle alone goes too."""

@@ -20,6 +20,7 @@ def _ended(directory: Path, *argv: str, how: str = "") -> tuple[int, str]:
     return done.returncode, done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("assertion", "code"), [(HOLDS, 0), (BREAKS, 1)])
 @pytest.mark.parametrize("more", [(), ("--json",)])
 def test_a_reader_that_is_gone_changes_no_verdict(

@@ -120,6 +120,7 @@ def test_shrink_keeps_the_faults_of_steps(simharness: Terminal) -> None:
     assert paused == ["c"]
 
 
+@pytest.mark.slow
 def test_explain_names_faults_and_no_commands(simharness: Terminal, file: str) -> None:
     """It claims nothing about random numbers, which do not reach the run of the steps."""
     report = simharness("explain", file, "--json").json

@@ -72,6 +72,7 @@ def test_the_report_has_the_call_and_the_remedy() -> None:
     assert "it would change <directory of a peer>/new," in attempt("other_peer")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("monitored")
 @pytest.mark.parametrize("name", IN_C)
 def test_c_code_is_stopped_and_reported(name: str) -> None:
@@ -79,6 +80,7 @@ def test_c_code_is_stopped_and_reported(name: str) -> None:
     assert attempt(name).startswith("the system call ")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("monitored")
 def test_the_report_of_c_code_has_the_address_and_the_line() -> None:
     """The line is that of the Python code which called the library."""

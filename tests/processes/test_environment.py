@@ -78,6 +78,7 @@ def modules(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
         yield directory
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("modules")
 @pytest.mark.parametrize("name", READINGS | SHARED)
 def test_preloading_changes_nothing(name: str) -> None:

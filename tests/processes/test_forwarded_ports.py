@@ -9,6 +9,7 @@ from tests.processes.executable.support import python, run, scenario_of, what_is
 PROGRAM = {"entry": forwarding.__name__}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "config",
     [PROGRAM, pytest.param(python("-S", forwarding.__file__), marks=pytest.mark.slow)],

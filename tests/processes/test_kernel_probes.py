@@ -25,6 +25,7 @@ def has_ipv6_loopback() -> bool:
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="the oracle is Linux")
 @pytest.mark.parametrize("name", [pytest.param(name, marks=[pytest.mark.slow] * (name in SLOW)) for name in PROBES])
 def test_a_peer_answers_as_linux_does(name: str, tmp_path: Path) -> None:

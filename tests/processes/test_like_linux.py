@@ -16,6 +16,7 @@ from tests.processes.runtimes import Run
 PAUSE = PeerPause(at_ns=S, peer="a", duration_ns=5 * S)
 
 
+@pytest.mark.slow
 def test_sqlite_decides_which_statements_wait(run: Run) -> None:
     """An executable runs SQLite unchanged, so it checks the expected results."""
     ran = run("like_linux:meets_writers")

@@ -34,6 +34,7 @@ def test_modes_apply_also_if_root_runs_the_test(run_app) -> None:
     assert run_app("modes").printed() == [*["EACCES"] * 7, "False False True"]
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a directory away")
 def test_root_still_reaches_the_private_directory_of_another_user(tmp_path) -> None:
     tmp_path.joinpath("private.py").write_text("def main(): print('imported')")

@@ -23,6 +23,7 @@ def test_a_program_that_never_waits_is_named_with_its_line(entry: str, line: str
     assert line in abort.detail or "pass" in abort.detail
 
 
+@pytest.mark.slow
 def test_a_module_with_sockets_of_its_own_counts_as_missing() -> None:
     """Programs that ask first whether it is installed can do without it. An import says why it is refused."""
     found, refused = run("waiting:optional_modules").printed()

@@ -50,6 +50,7 @@ def test_a_program_that_fails_is_a_fail(tmp_path: Path) -> None:
     assert run_process(tmp_path, "run", ".simharness/programs/breaks.toml", "--no-page").returncode == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("code", "end"),
     [
@@ -72,11 +73,13 @@ def test_a_program_that_ends_itself_with_an_error_is_a_fail(simharness: Terminal
     assert "the program ended itself with" in said.out
 
 
+@pytest.mark.slow
 def test_a_program_that_ends_with_status_0_passes(simharness: Terminal) -> None:
     simharness.directory.joinpath("done.py").write_text("def main():\n    return True", "utf-8")
     assert simharness("run", "--program", "done:main", "--peers", "1", "--seconds", "1").code == 0
 
 
+@pytest.mark.slow
 def test_a_program_gets_its_arguments(simharness: Terminal) -> None:
     """After `--` also those that look like options. The scenario file has them too."""
     simharness.directory.joinpath("shows.py").write_text("import sys\nprint(sys.argv[1:])", "utf-8")

@@ -15,6 +15,7 @@ SIZE = 3 << 20
 OFFSETS = st.integers(0, SIZE - 1)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="disk faults need Linux")
 @settings(max_examples=15)
 @given(written=st.lists(OFFSETS, max_size=3), new_size=OFFSETS, is_preallocated=st.booleans())

@@ -18,6 +18,7 @@ def test_a_loop_that_waits_for_another_thread_ends(run: Run, spinner: str) -> No
     assert first.digest == second.digest
 
 
+@pytest.mark.slow
 def test_a_computation_takes_no_longer_than_in_reality(run: Run) -> None:
     (ms,) = run("spinning:computes").printed()
     assert 1 <= int(ms) <= 10

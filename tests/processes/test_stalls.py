@@ -115,6 +115,7 @@ def test_a_line_has_one_name_wherever_it_is_installed(file: str, tmp_path) -> No
         assert label_of(SourceLine(str(path), 1, "get")) == f"{file} in get: take()"
 
 
+@pytest.mark.slow
 def test_excluded_code_has_no_points_but_its_callees_have() -> None:
     """So a test stalls, but not pytest and its plugins."""
     always = replace(OFTEN, at_ns=S // 2, delay_ns=1_000, prob_ppm=1_000_000)

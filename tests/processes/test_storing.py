@@ -8,6 +8,7 @@ from tests.processes.running import S, run
 RESTART = (PeerKill(at_ns=S, peer="a"), PeerResurrect(at_ns=2 * S, peer="a"))
 
 
+@pytest.mark.slow
 def test_files_outlive_a_kill() -> None:
     ran = run("storing:stores", mutations=RESTART)
     files = "{'lazy.txt': '1', 'mapped.txt': 'abcd', 'renamed.txt': 'new', 'synced.txt': '1?'}"

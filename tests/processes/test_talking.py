@@ -15,6 +15,7 @@ def test_asyncio_streams() -> None:
     assert run("talking:echo", peers=("a", "b", "c"), seconds=4) == ran
 
 
+@pytest.mark.slow
 def test_a_cut_is_a_timeout_and_a_killed_server_refuses_nothing() -> None:
     """A partition looks like silence; a program that ended is refused at once; a restarted one answers again."""
     cut = (Partition(at_ns=2 * S, peers_a=("a",), peers_b=("b",)), Heal(at_ns=10 * S))
@@ -45,6 +46,7 @@ def test_tls_with_select() -> None:
     assert run("talking:secure_selects", peers=("a", "b")).printed("b") == ["True"]
 
 
+@pytest.mark.slow
 def test_tls_over_asyncio_takes_the_same_time_in_each_run() -> None:
     """Keys and signatures are drawn by the real OpenSSL; their lengths must not show."""
     runs = [run("talking:secure_streams", peers=("a", "b")) for _ in range(2)]

@@ -48,6 +48,7 @@ def test_threads_run_one_at_a_time() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_a_drawn_order_of_threads_shows_a_race_and_replays_it() -> None:
     assert run("waiting:race").printed() == ["20"]
     outcomes = [run("waiting:race", thread_order="drawn", seed=seed).printed() for seed in range(5)]

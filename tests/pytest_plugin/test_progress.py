@@ -33,6 +33,7 @@ class Screen(io.StringIO):
         return self._is_terminal
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_terminal", [True, False])
 def test_progress_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_terminal: bool) -> None:
     """A failure is written and named at once. A terminal also has a status line."""

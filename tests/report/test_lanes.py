@@ -37,6 +37,7 @@ def parts_of(page: str) -> list[tuple[float, float, str]]:
     ]
 
 
+@pytest.mark.slow
 def test_each_message_is_in_one_part(monkeypatch: pytest.MonkeyPatch) -> None:
     """The parts follow one another. With a lower limit, those around the failure stay, and the page names their times."""
     scenario = loads(TWO_CUTS.replace("duration_ns = 1_000", "duration_ns = 60_000"), Kinds())

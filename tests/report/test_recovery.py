@@ -172,6 +172,7 @@ class DropsNewsOfTheDead(paper_swim.Swim):
 DROPS_NEWS = sim.JsonKind(f"{__name__}:DROPS_NEWS", DropsNewsOfTheDead)
 
 
+@pytest.mark.slow
 def test_the_ignored_refutation_fits_a_short_report() -> None:
     faults = (KILL, sim.fault.PeerResurrect(at_ns=12 * S, peer="a"))
     rows = story(nodes(DROPS_NEWS), faults, AllAliveAt(at_ns=16 * S, peers=PEERS), room=9)
@@ -179,6 +180,7 @@ def test_the_ignored_refutation_fits_a_short_report() -> None:
     assert '["a","Alive",1]' in "".join(rows)
 
 
+@pytest.mark.slow
 def test_a_false_suspicion_is_told_without_the_start_and_later_losses() -> None:
     cut = sim.fault.Partition(at_ns=8 * S, peers_a=("a",), peers_b=("b",))
     stay_alive = AllAliveThroughout(window_start_ns=8 * S, window_end_ns=16 * S, peers=PEERS)

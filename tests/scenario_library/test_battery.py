@@ -258,6 +258,7 @@ def test_d_the_victims_probes_differ() -> None:
 # --- E: a peer dies without a word ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [*members(E), f"{E}/healthy.toml"])
 def test_e_the_bundle_of_a_killed_run_is_whole(name: str, tmp_path: Path) -> None:
     """`finalize_received` is false exactly if somebody is dead at the end; nothing before the kill is missing."""
@@ -318,6 +319,7 @@ def test_f_the_compound_is_no_more_than_its_parts(stem: str) -> None:
     assert violated(f"{F}/{stem}.toml") <= union_of_parts()
 
 
+@pytest.mark.slow
 def test_f_a_compound_bug_is_told_from_the_union_of_parts() -> None:
     """With names that a false death erases, neither part violates anything and the compound does: a compound bug."""
     bugs = ["FALSE_DEATH_ERASES_NAMES", "DEAD_WITHOUT_ASKING"]

@@ -94,6 +94,7 @@ def test_a_restart_starts_a_killed_peer() -> None:
     assert [is_killed("a", at_ns, effects) for at_ns in (15, 25, 35)] == [True, True, False]
 
 
+@pytest.mark.slow
 def test_a_property_says_what_it_has_hit() -> None:
     class Restarts(sim.SimulationMachine):
         scenarios, max_examples, max_duration_ms = sim.meshes("echo", peers=2), 5, 500

@@ -81,6 +81,7 @@ def test_a_failure_is_reported_before_it_shrinks() -> None:
     assert last.duration_ns <= first.duration_ns
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("max_runs", "is_stopped"), [(5, True), (1_000, False)])
 def test_shrinking_says_when_it_stops_at_its_limit(
     monkeypatch: pytest.MonkeyPatch, max_runs: int, is_stopped: bool
@@ -97,6 +98,7 @@ def test_shrinking_stops_when_its_time_is_up() -> None:
     assert 5 < len(observer.calls) <= 9
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seconds", "is_stopped"), [(60, True), (6_000_000, False)])
 def test_a_longer_time_limit_allows_more_dispatches(
     monkeypatch: pytest.MonkeyPatch, seconds: int, is_stopped: bool
@@ -140,6 +142,7 @@ def test_a_failure_is_reported_before_its_second_run_and_hypothesis_repeats_noth
     assert names.count("judge_first_run") == caught.value.failure.discovery.examples
 
 
+@pytest.mark.slow
 def test_ctrl_c_keeps_the_smallest_scenario() -> None:
     """The observer gets the smallest scenario so far, with its own evidence, before the session ends."""
     observer = Recording(runs=12)

@@ -89,6 +89,7 @@ def test_a_process_dies_inside_its_turn_and_keeps_what_it_has_written(runtime: s
     assert result_of(save(runtime, how, fault)) == result
 
 
+@pytest.mark.slow
 def test_a_kill_with_a_delay_comes_after_the_turn(runtime: str) -> None:
     fault = at("write state.json")
     later = replace(fault, after=replace(fault.after, delay_ns=1))

@@ -46,6 +46,7 @@ def test_executables_get_the_same_advice() -> None:
     assert LOCALHOST in report_of(first_day.localhost_of_an_executable)
 
 
+@pytest.mark.slow
 def test_a_port_that_no_service_uses_gets_no_advice() -> None:
     assert "Connect to" not in report_of(first_day.localhost_at_an_unused_port)
 

@@ -28,11 +28,13 @@ def test_a_fault_by_hand_does_what_it_promises(name: str) -> None:
     assert [event.event for event in run.trace.of_kind("ProgramFailed")] == []
 
 
+@pytest.mark.slow
 def test_a_mistake_raises_one_error_and_applies_nothing() -> None:
     run = sim.simulate(scenario_of(injected.refuses_mistakes))
     assert [event.event for event in run.trace.of_kind("ProgramFailed") + run.trace.of_kind("Mutation")] == []
 
 
+@pytest.mark.slow
 def test_faults_by_hand_count_but_do_not_stand_in_for_those_of_a_block() -> None:
     """The faults of the search hit a replica that is idle in the block. Later, the test repeats them with an effect."""
     planned = (
@@ -91,6 +93,7 @@ def test_a_fault_of_the_whole_network_excuses_an_outage() -> None:
     assert "not_excused" not in Outages(scenario_of(injected.refuses_mistakes)).judge("once", failure, [loss], S)
 
 
+@pytest.mark.slow
 def test_reports_say_how_large_a_fault_is_and_when_in_its_block_it_begins() -> None:
     delay = sim.fault.RelayBuffer(links=link("api-1", "api-2"), floor_ns=S // 4, duration_ns=S)
     after = sim.fault.After(event=FAULTS_BEGAN, delay_ns=13 * S // 4)

@@ -100,6 +100,7 @@ def allows_crashes_in_second_block(world):
             connection.sendall(b"PING")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("old_grace_ns", [None, NS_PER_S])
 @pytest.mark.parametrize(("block", "grace_ns"), [(1, None), (2, 5 * NS_PER_S)])
 def test_a_new_grace_period_adds_sigkill_only_where_crashes_are_allowed(old_grace_ns, block, grace_ns) -> None:

@@ -1,5 +1,7 @@
 """What the result of a service test adds to the summary and the search page."""
 
+import pytest
+
 import simharness as sim
 from simharness.processes.shared.service_events import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
 from simharness.search.coverage.counters import RunCoverage
@@ -27,6 +29,7 @@ def test_the_page_says_first_why_a_search_is_inconclusive() -> None:
     assert top.index("<strong>Inconclusive") < top.index("there is no assertion")
 
 
+@pytest.mark.slow
 def test_the_page_says_what_a_search_has_hit() -> None:
     class Restarts(sim.SimulationMachine):
         scenarios, max_examples, max_duration_ms = sim.meshes("echo", peers=2), 5, 500

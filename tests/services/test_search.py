@@ -113,6 +113,7 @@ def test_a_rejected_example_is_counted_and_not_judged() -> None:
     )
 
 
+@pytest.mark.slow
 def test_an_example_that_exceeds_its_limit_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("simharness.services.search._LIMITS", Limits(dispatches=3, pending=None))
     _, failure = search_of(cases.sends_one_request, profile=FIX)
@@ -270,6 +271,7 @@ def test_a_blob_is_refused_with_the_remedy() -> None:
         test()
 
 
+@pytest.mark.slow
 def test_arguments_do_not_depend_on_the_imported_modules(monkeypatch: pytest.MonkeyPatch) -> None:
     """Hypothesis likes to draw the constants of local modules, and a worker has imported other ones than pytest."""
     test = sim.test(cases.ONE, path=st.lists(st.text(), min_size=10))(cases.takes_a_path)

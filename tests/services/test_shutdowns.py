@@ -31,6 +31,7 @@ def test_a_shutdown_that_the_test_has_begun_must_end(name: str, error: str) -> N
     assert error in errors_of(scenario_of(getattr(shutdowns, name)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["kills_slow", "leaves_slow", "kills_hung_with_grace"])
 def test_a_shutdown_may_be_slow_or_have_a_grace_period(name: str) -> None:
     assert errors_of(scenario_of(getattr(shutdowns, name))) == ""

@@ -57,6 +57,7 @@ def test_a_file_with_other_peers_than_the_code_is_no_pass() -> None:
     assert "other peers than the file: api" in verdict.note
 
 
+@pytest.mark.slow
 def test_a_file_with_other_parameters_than_the_code_is_no_failure() -> None:
     scenario = scenario_of(cases.sends_one_request)
     verdicts = sim.simulate(replace(scenario, test=replace(scenario.test, arguments={"old": "1"}))).verdicts

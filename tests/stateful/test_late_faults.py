@@ -25,6 +25,7 @@ def test_no_fault_begins_earlier_or_follows_an_event():
     assert min(fault.at_ns for scenario in scenarios for fault in scenario.mutations) >= 600 * MS
 
 
+@pytest.mark.slow
 def test_an_early_fault_of_a_user_does_not_enable_the_built_in_rules():
     class WithOwnFault(_LateFaults):
         @rule()

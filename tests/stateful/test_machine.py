@@ -103,6 +103,7 @@ def test_the_planted_bug_is_found_and_shrunk(found):
     assert stats.failures[1].toml() == failure.toml()
 
 
+@pytest.mark.slow
 def test_a_healthy_space_passes_within_its_budget():
     """Without loss the stream has no gap: the budget is used up, every verdict is counted, one run at least was repeated."""
     stats, error = explore(HealthyStream)

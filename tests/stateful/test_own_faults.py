@@ -131,6 +131,7 @@ def machine(peers, *classes, **attributes):
     return type("Keeps", (sim.SimulationMachine,), {**defaults, "faults": sim.faults(*classes), **attributes})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["rules", "nemesis"])
 def test_a_search_draws_the_fault_and_shrinks_it_to_its_mildest_form(source, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

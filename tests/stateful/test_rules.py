@@ -351,6 +351,7 @@ def test_an_invariant_that_returns_its_claim_is_refused():
         explore(Returns)
 
 
+@pytest.mark.slow
 def test_rules_that_test_nothing_are_reported():
     """A host that never answers, a precondition that never holds, and rules without any claim."""
 
@@ -433,6 +434,7 @@ class Remembers(_Small):
         assert sorted(set(self.lengths)) == list(range(self.lengths[-1] + 1))
 
 
+@pytest.mark.slow
 def test_invariants_run_again_where_the_search_ran_them(monkeypatch, tmp_path):
     """Else an invariant with a memory would fail the shrunk file on correct code."""
     correct = Counter.recv

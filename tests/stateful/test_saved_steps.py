@@ -97,6 +97,7 @@ def test_an_edit_of_the_strategy_changes_no_replay(define, make_rule, profile, l
     assert verdict_of(text).outcome == "Pass"
 
 
+@pytest.mark.slow
 def test_records_enums_and_containers_are_values(define):
     value = [Account(3), Color.RED, {"a  # b": (Decimal("1.50"), b"\0", float("inf"))}, {2, 1}, "'\n\ud800"]
     text = file_of(define(put=as_argument(st.just(value), value.__eq__)))
@@ -104,6 +105,7 @@ def test_records_enums_and_containers_are_values(define):
     assert verdict_of(text).outcome == "Fail"
 
 
+@pytest.mark.slow
 def test_another_value_is_drawn_again_and_a_change_is_no_pass(define):
     def put(keys, bad):
         return as_argument(st.builds(Opaque, st.sampled_from(keys)), lambda value: value.key == bad)
@@ -138,6 +140,7 @@ def test_a_part_of_the_model_is_not_replaced_by_a_copy(define):
     assert verdict_of(file_of(define(open_accounts=open_accounts, deposit=deposit))).outcome == "Fail"
 
 
+@pytest.mark.slow
 def test_a_drawn_key_that_the_model_has_lost_is_no_failure(define):
     def get(model):
         @rule(data=st.data())
@@ -186,6 +189,7 @@ def test_a_value_of_a_bundle_is_found_by_its_name(define):
     assert [verdict_of(once).outcome, verdict_of(twice).outcome] == ["Pass", "Inconclusive"]
 
 
+@pytest.mark.slow
 def test_a_value_that_is_built_from_a_bundle_does_not_pass_after_an_edit(define):
     @initialize(target=HANDLES)
     def begin(self):

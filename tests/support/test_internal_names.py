@@ -28,6 +28,7 @@ def test_no_saved_file_of_the_repository_names_a_module() -> None:
     assert [file for file in kept if INTERNAL_NAME.search(REPO.joinpath(file).read_text("utf-8"))] == []
 
 
+@pytest.mark.slow
 def test_each_of_our_checks_is_saved_by_its_name() -> None:
     decorated = re.compile(r"^@(?:sim\.)?check\b.*\ndef (\w+)", re.MULTILINE)
     sources = [file.read_text("utf-8") for file in Path(own_package.PACKAGE).rglob("*.py")]

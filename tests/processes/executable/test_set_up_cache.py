@@ -85,6 +85,7 @@ def test_a_run_is_the_same_whichever_steps_were_cached(tmp_path: Path) -> None:
     assert steps_of(config) == ("23", *first)
 
 
+@pytest.mark.slow
 @needs()
 def test_peers_share_a_base_step_which_sees_none_of_their_settings() -> None:
     setup = [["sh", "-c", "echo $A $PEER $TZ $(cat seed 2>/dev/null) >> log"]] * 2

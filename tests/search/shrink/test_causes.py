@@ -89,6 +89,7 @@ def test_too_few_runs() -> None:
     assert "Fewer may be enough" in describe_failing_seeds(found)
 
 
+@pytest.mark.slow
 def test_an_owner_of_a_name_dies() -> None:
     """The planted bug deletes the name of a dead node although another one has it too."""
     needed, _ = _explain(_with_bug("name_of_two", "NAME_DIES_WITH_ONE_OWNER"))

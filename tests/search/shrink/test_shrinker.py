@@ -73,6 +73,7 @@ def noisy() -> Scenario:
     return loads(emit(scenario), Kinds())
 
 
+@pytest.mark.slow
 def test_shrinks_to_what_matters() -> None:
     """Of eleven mutations, eight snapshots and three assertions, one cut is left. Peers, links and the seed stay."""
     shrunk = shrink(replace(noisy(), duration_ns=3_000 * MS))
@@ -86,6 +87,7 @@ def test_shrinks_to_what_matters() -> None:
     )
 
 
+@pytest.mark.slow
 def test_a_file_may_allow_fewer_peers() -> None:
     """Peers go with everything that names them, down to `min_peers`. The peer of the assertion stays."""
     small = shrink(replace(noisy(), shrink=ShrinkLimits(min_peers=3))).scenario
@@ -163,6 +165,7 @@ def test_each_step_lowers_the_measure(scenario: Scenario, data: st.DataObject) -
     assert all(first_failure(step.scenario, Kinds()) is not None for step in steps)
 
 
+@pytest.mark.slow
 def test_idempotent_and_repeatable() -> None:
     """Shrinking twice from the start gives one file; shrinking that file gives it back."""
     first, second = shrink(noisy()), shrink(noisy())
@@ -191,6 +194,7 @@ def ten_echoes(run: Trace) -> CheckResult:
     return CheckResult(1, received[:1] if len(received) < 10 else [])
 
 
+@pytest.mark.slow
 def test_a_claim_about_the_end_keeps_the_end() -> None:
     """Correct code needs time after a fault. In a shorter run it would fail too."""
     killed = (PeerKill(at_ns=60 * MS, peer="a"), PeerKill(at_ns=400 * MS, peer="e"))
@@ -221,6 +225,7 @@ def test_nothing_to_shrink() -> None:
         shrink(passing)
 
 
+@pytest.mark.slow
 def test_a_decided_failure_comes_before_one_at_the_end() -> None:
     """A property ends its run at the first failure. Correct code may fail the checks at the end of such a run."""
     too_few = EventCount(event_kind="EchoReceived", min=10_000)
@@ -260,6 +265,7 @@ def test_budget() -> None:
     assert len(emit(shrunk.scenario)) <= len(emit(noisy()))
 
 
+@pytest.mark.slow
 def test_a_failure_by_a_mutation_stays_one() -> None:
     """Too few events shrink to the fault that is their cause."""
     cut = Partition(at_ns=200 * MS, peers_a=("a", "b"), peers_b=("c", "d", "e"))

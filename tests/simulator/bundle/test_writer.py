@@ -167,6 +167,7 @@ os.kill(os.getpid(), signal.SIGKILL)
 """
 
 
+@pytest.mark.slow
 def test_a_killed_run_leaves_no_bundle(tmp_path: Path) -> None:
     """A process that is killed leaves nothing under the final name; the next run is not disturbed."""
     final = tmp_path / "out"

@@ -116,6 +116,7 @@ def test_every_python_gives_the_same_bytes(
     assert bundle(scenario, HERE, tmp_path / "run", python) == files
 
 
+@pytest.mark.slow
 def test_the_manifest_names_the_scenario_by_its_place_in_the_library(reference: tuple[str, dict[str, bytes]]) -> None:
     """B01: no directory of this machine is in any file of the bundle."""
     _, files = reference

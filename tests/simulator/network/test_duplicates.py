@@ -143,6 +143,7 @@ def test_a_burst_moves_no_draw_of_any_link(rng: Random, steps: int) -> None:
             assert bool(one.delay.reorder) == bool(two.delay.reorder)
 
 
+@pytest.mark.slow
 def test_copies_equal_the_oracles() -> None:
     """Long scripts under bursts on every link: each answer is the slow oracle's; copies arrive, are lost, and find a queue full."""
     found: dict[str, int] = {}

@@ -189,6 +189,7 @@ def test_peer_kill_leaves_its_bytes_in_the_relay() -> None:
 # --- bookkeeping ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @settings(max_examples=30)
 @given(rng=st.randoms(use_true_random=False))
 def test_inbox_equals_a_plain_list(rng: Random) -> None:

@@ -329,6 +329,7 @@ def test_one_step_refutes_keep_a_restarted_node_away() -> None:
     assert not only_alive(cluster, "b")
 
 
+@pytest.mark.slow
 def test_joiners_learn_everybody_through_one_seed() -> None:
     """Four nodes joining through one seed reach a shared all-Alive view; every message obeys the cap (A13)."""
     names = hosts(30)

@@ -95,6 +95,7 @@ def test_late_probes_go_with_either_remedy(peers: int, latency_ms: int, egress_e
     assert found[1:] == [{"Ping", "Ack"}, set()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_without_the_exit_the_claim_is_broken(seed: int) -> None:
     """In the same cluster without an exit, no exit is recorded and no stage is Dead, so the assertions fail."""

@@ -173,6 +173,7 @@ def test_the_encoder_equals_plain_json(message: Message) -> None:
     assert encode(message) == text
 
 
+@pytest.mark.slow
 @pytest.mark.spec("§6.4", "Codec is invertible (every kind)")
 @given(message=MESSAGES)
 def test_decode_inverts_encode(message: Message) -> None:

@@ -138,6 +138,7 @@ def tiny() -> Run:
     return simulate(scenario_of(JobSeed(0, "ring", "own"), mix), KINDS)
 
 
+@pytest.mark.slow
 def test_faults_alone_count_nothing() -> None:
     """The storm's mutations without what they did raise no counter."""
     for name in ("storm", "storm_ps"):
@@ -147,6 +148,7 @@ def test_faults_alone_count_nothing() -> None:
         assert not counters(run, faults)
 
 
+@pytest.mark.slow
 def test_discriminating_steps_and_orphans_are_counted() -> None:
     """A step discriminates if a wrong weighting would show; orphans need the absence of a worker."""
     assert row_of(seen("clean_own"))["counters"].get("orphan", 0) == 0

@@ -144,6 +144,7 @@ def test_reciprocal_rounds_twice() -> None:
     assert exact != times_reciprocal(sums, 49)
 
 
+@pytest.mark.slow
 def test_no_library_chooses_an_order() -> None:
     """No matrix product, no numpy sum and no transcendental function in the whole package."""
     banned = ("dot", "einsum", "matmul", "inner", "vdot", "tensordot", "exp", "log", "tanh", "mean", "power", "linalg")

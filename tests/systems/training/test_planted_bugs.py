@@ -34,6 +34,7 @@ def planted(name: str, strategy: str = "") -> PlantedTrainingBug:
     return next(bug for bug in SWEPT_BUGS if bug.name == name and strategy in ("", bug.strategy) and not bug.guards)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("invariant", INVARIANTS)
 def test_each_invariant_finds_a_bug_that_no_other_finds(invariant: str) -> None:
     """The other five invariants pass in the same run (section 18)."""

@@ -56,6 +56,7 @@ def test_a_restart_within_the_lease_is_noticed() -> None:
     assert [reason for reason, _ in views(world)] == ["start", "new_incarnation", "joined"]
 
 
+@pytest.mark.slow
 def test_a_cut_between_two_workers_breaks_only_the_ring() -> None:
     """The successor names its silent predecessor, which is put out; a server does not notice."""
     for strategy in STRATEGIES:
@@ -205,6 +206,7 @@ def test_the_death_of_a_donor() -> None:
     assert world.sent["STATE_REQ"] >= 2
 
 
+@pytest.mark.slow
 def test_a_donor_out_of_reach() -> None:
     """A worker that cannot reach the donor reports it. The newcomer stays out, and the members go on."""
     for others in (3, 1):

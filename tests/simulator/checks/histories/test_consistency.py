@@ -92,6 +92,7 @@ def is_possible(order: Sequence[Operation], model: Model) -> bool:
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("model", [REGISTER, QUEUE, LOCK, STRING])
 @settings(deadline=None, max_examples=80)
 @given(data=st.data())

@@ -47,6 +47,7 @@ def test_the_order_of_hashes_does_not_matter() -> None:
     assert len(found) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", SHAPES)
 def test_the_engine_drives_to_the_same_hash(shape: Shape) -> None:
     """The engine driver records what the direct driver hashes (§2.2 of the design)."""

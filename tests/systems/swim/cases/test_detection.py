@@ -71,6 +71,7 @@ def check_rounds(helpers: int, duration_ns: int) -> int:
     return rounds
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("helpers", [1, 2, 3])
 def test_a09_the_only_helper_is_asked_every_time(helpers: int) -> None:
     """A09: each direct time-out of a-b is followed by exactly one ping-request, to c, whatever `indirect_ping_fanout` says."""
@@ -85,6 +86,7 @@ def test_a09_ten_thousand_rounds(helpers: int) -> None:
     assert check_rounds(helpers, 10_100 * SECOND) >= 10_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_a11_short_intervals_are_no_instant_conviction(seed: int) -> None:
     """A11: with an interval of 200 us every conviction is a whole suspicion timeout old, and less than a tick more."""

@@ -124,6 +124,7 @@ def test_a03_stored_incarnations_never_decrease(profile: str, seed: int) -> None
     assert list(decreases(done)) == []
 
 
+@pytest.mark.slow
 def test_a03_the_law_sees_a_decrease() -> None:
     """A03: take the exception for fresh instances away and the same log breaks the law, so the check has teeth."""
     done = run(troubled())
@@ -168,6 +169,7 @@ def test_a05_one_step_refutes_climb_back_one_by_one() -> None:
     assert len(done.events("SwimIncarnationBumped", "b")) > 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["churn", "rolling_restart"])
 def test_a03_holds_on_the_shipped_restart_scenarios(name: str) -> None:
     """A03: the same law over the library's churn and rolling restart."""

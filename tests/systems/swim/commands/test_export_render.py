@@ -119,6 +119,7 @@ def test_an_unknown_form_is_a_wrong_command_line(simharness: Terminal) -> None:
         assert "Traceback" not in said.err
 
 
+@pytest.mark.slow
 def test_a_fresh_process_writes_the_same(simharness: Terminal) -> None:
     """The archive of another process is the same file."""
     bundle = simharness.bundle("x", HOLDS, SWIM)

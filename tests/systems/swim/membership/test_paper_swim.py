@@ -92,6 +92,7 @@ WITH_CAPPED_METADATA = sim.JsonKind(f"{__name__}:WITH_CAPPED_METADATA", WithCapp
 NEVER_FORGIVES = sim.JsonKind(f"{__name__}:NEVER_FORGIVES", NeverForgives)
 
 
+@pytest.mark.slow
 def test_a_member_may_declare_that_it_suspects_first():
     assert failed_kinds(properties_of(SUSPECTS_FIRST)["OneLinkCut"], examples=1) == {"all_alive_throughout"}
     assert not failed_kinds(properties_of(SUSPECTS_FIRST, suspects_first=True)["OneLinkCut"], examples=3)

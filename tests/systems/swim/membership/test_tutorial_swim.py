@@ -83,6 +83,7 @@ def test_only_a_member_that_reports_its_view_passes(base, source, outcome, use_s
     assert {verdict.outcome for verdict in about_views} == {outcome}
 
 
+@pytest.mark.slow
 def test_a_cluster_that_forms_only_in_some_examples_fails(use_source):
     use_source(
         SOURCE.replace("def on_start(self):", "def on_start(self):\n        if len(self.peer_ids()) > 3: return")
@@ -94,6 +95,7 @@ def test_a_cluster_that_forms_only_in_some_examples_fails(use_source):
     assert sim.simulate(error.failure.scenario).verdicts[0].outcome == "Pass"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("alive_s", "dead_s"), [(36, 37), (29, 40)])
 def test_a_temporary_revival_fails(alive_s, dead_s, use_source):
     revival = f"""

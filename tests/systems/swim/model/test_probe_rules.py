@@ -122,6 +122,7 @@ def change(monkeypatch: pytest.MonkeyPatch, name: str, new: Any) -> None:
     monkeypatch.setattr(f"{PACKAGE}.{name}", (lambda *given: new(real, *given)) if callable(new) else new)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("function", "fault", "rule"), CHANGED_FUNCTIONS)
 def test_a_changed_function_breaks_its_rule(
     monkeypatch: pytest.MonkeyPatch, function: str, fault: Callable[..., Any], rule: str
@@ -167,6 +168,7 @@ HARMLESS_CHANGES: dict[str, Any] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", HARMLESS_CHANGES)
 def test_a_harmless_change_breaks_no_rule(monkeypatch: pytest.MonkeyPatch, name: str) -> None:
     """The protocol leaves these choices to the node."""
@@ -174,6 +176,7 @@ def test_a_harmless_change_breaks_no_rule(monkeypatch: pytest.MonkeyPatch, name:
     assert broken_rule(cluster(lifeguard=True, indirect_ping_fanout=2)) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bug", ["DEMAND_QUEUE_STUCK", "NO_BACKOFF", "TIMER_SURVIVES_ACK"])
 def test_the_model_follows_a_rule_that_is_off(bug: str) -> None:
     """Each of these bugs breaks one rule, and no other rule is blamed for it."""

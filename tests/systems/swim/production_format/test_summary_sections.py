@@ -239,6 +239,7 @@ def relayed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return run_relayed(tmp_path_factory.mktemp("relayed"))
 
 
+@pytest.mark.slow
 def test_a_bundle_and_its_export_render_alike(relayed: Path, tmp_path: Path) -> None:
     """To the byte, every file: one renderer for simulated and production form (§9.5)."""
     export(open_bundle(relayed), tmp_path / "x")
@@ -272,6 +273,7 @@ def test_a_real_run_agrees_with_its_bundle(relayed: Path, tmp_path: Path) -> Non
     assert sum(probes) == len({*sent})
 
 
+@pytest.mark.slow
 @settings(max_examples=30, deadline=None)
 @given(data=st.data())
 def test_whatever_a_body_holds_it_renders(tmp_path_factory: pytest.TempPathFactory, data: st.DataObject) -> None:

@@ -166,6 +166,7 @@ def test_storms_pass(strategy: str, seed: int) -> None:
 # --- out of range ----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("strategy", ["ring", "ps"])
 def test_a_job_that_diverges_is_not_blamed(strategy: str) -> None:
     """Steps whose exact numbers leave float64 cannot be judged: Inconclusive, with how far the update matched."""
@@ -291,6 +292,7 @@ def test_a_rule_left_out_loses_a_kill(
     assert not failed(make())
 
 
+@pytest.mark.slow
 def test_order_without_need_lets_an_eager_hub_go(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without (d) "roll back" excuses every lost step."""
     monkeypatch.setattr(TrainStepOrderChecker, "_check_ring_rollback", lambda *_, **__: None)

@@ -86,6 +86,7 @@ def test_bad_input(simharness: Terminal, words: tuple[str, ...], field: str) -> 
     assert field in said.err
 
 
+@pytest.mark.slow
 def test_an_own_file_needs_no_header(simharness: Terminal) -> None:
     """What opens a shipped scenario is nothing that a scenario of one's own must have (docs/reference/scenario.md)."""
     text = ROOT.joinpath("scenarios/training/clean_own.toml").read_text("utf-8")
@@ -95,6 +96,7 @@ def test_an_own_file_needs_no_header(simharness: Terminal) -> None:
     assert said.out.splitlines()[1].split()[1:3] == ["own", "ring"]
 
 
+@pytest.mark.slow
 def test_a_bare_name(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
     """Where the scenarios are, their bare names will do; options and names come in any order."""
     monkeypatch.chdir(ROOT)

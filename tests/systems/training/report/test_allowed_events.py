@@ -87,6 +87,7 @@ def test_4_a_stale_message_is_refused() -> None:
     assert counts("lossy_ps")["duplicate push refused"] > 0
 
 
+@pytest.mark.slow
 @both
 def test_5_too_few_stop_and_go_on(end: str) -> None:
     """Entry 5: below `min_workers` there is no view; whoever holds the newest state needs no rollback."""
@@ -144,6 +145,7 @@ def test_10_and_11_a_justified_rollback(name: str) -> None:
     assert record.event["step"] == 15
 
 
+@pytest.mark.slow
 def test_12_ring_and_server_differ_in_the_last_bits() -> None:
     """Entry 12: the same samples in every step, added in another order."""
     ends = []
@@ -167,6 +169,7 @@ def test_13_a_cut_that_only_a_ring_feels() -> None:
     assert len(records(run_of("pair_cut"), "TrainView")) > 1
 
 
+@pytest.mark.slow
 def test_14_nothing_to_contribute() -> None:
     """Entry 14: a member without samples, a view of one member, chunks without a number."""
     assert counts("clean_own")["empty contribution"] > 0
@@ -178,6 +181,7 @@ def test_14_nothing_to_contribute() -> None:
     assert row["counters"]["P < N"] > 0
 
 
+@pytest.mark.slow
 def test_15_a_backup_worker_is_dropped_in_a_row() -> None:
     """Entry 15: the server goes on without the slow one, step after step, and its samples come round again."""
     assert counts("straggler_backup_ps")["backup dropped"] >= 3

@@ -197,6 +197,7 @@ def test_in_words() -> None:
     assert advice_for(["host-raised", "training-guard-ready"]) == GUARD_ADVICE
 
 
+@pytest.mark.slow
 def test_the_timeline_ends_with_the_abort() -> None:
     """Every record up to there, then when, where and by which rule."""
     lines = list(timeline(simulate(guarded(), KINDS, catch_abort=True)))

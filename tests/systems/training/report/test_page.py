@@ -107,6 +107,7 @@ def test_no_table_has_two_tags() -> None:
     assert "One &amp; &lt;all&gt;" in text()
 
 
+@pytest.mark.slow
 def test_a_failing_run_says_when() -> None:
     """First broken step, virtual time, worker, invariant; the words lead to the evidence."""
     for found in small().pairs[2].runs:
@@ -134,6 +135,7 @@ def test_the_curves_stand_beside_their_noise() -> None:
     assert "clean, other seeds" in text()
 
 
+@pytest.mark.slow
 def test_a_clean_run_that_fails_is_said_first() -> None:
     """An implementation that is wrong without any switch: in red above the claim, in its figure, on the terminal; not green."""
     (found,) = small().invisible
@@ -162,6 +164,7 @@ def test_a_clean_run_that_fails_is_said_first() -> None:
     assert reports.outcome_of(msgspec.structs.replace(good, invisible=(blind,))) == "Fail"
 
 
+@pytest.mark.slow
 def test_a_run_that_was_stopped_is_no_green_report() -> None:
     """When, where and why stand beside its figure and under its line; the report counts it as a failure."""
     first, *others = small().pairs[:2]

@@ -14,6 +14,7 @@ from tests.systems.training.report.reports import SCENARIOS, file, pair, run
 HEADER = "# reproduces: x\n# expected: pass-now\n# extends: {}\n"
 
 
+@pytest.mark.slow
 def test_the_sawtooth() -> None:
     """Shards of 9, 15, 21 and 12 with batches of 4: the effective batch repeats with the epoch and falls to its end."""
     for found in pair("clean_own").runs:
@@ -24,6 +25,7 @@ def test_the_sawtooth() -> None:
         assert found.broken is None
 
 
+@pytest.mark.slow
 def test_a_death() -> None:
     """The batch falls at the death and stays low; the shaded part of the axis begins at the step before which it was."""
     for found in pair("one_death").runs:
@@ -36,6 +38,7 @@ def test_a_death() -> None:
         assert [mark.kind for mark in found.marks if mark.kind == "view"] == ["view"]
 
 
+@pytest.mark.slow
 def test_when_it_broke() -> None:
     """With the unweighted mean: the first uneven step, by the reference, at the first who applied it; no other invariant."""
     for found in pair("clean_own", "UNWEIGHTED_MEAN").runs:
@@ -117,6 +120,7 @@ def test_the_loss_at_the_start(model: str) -> None:
     assert Losses(problem).at(encode(problem.start, 16)) == pytest.approx(total / 9, rel=1e-12)
 
 
+@pytest.mark.slow
 def test_a_run_is_a_function_of_its_file() -> None:
     """Twice the same digest; the document says which file and strategy it was."""
     from simharness.systems.training.report.runner import run_file
