@@ -1,7 +1,7 @@
 """Search the crashes of a job for one after which it does not resume correctly.
 
 An *example* is a list of one or two crashes. Hypothesis first draws single crashes, without repeats,
-and then pairs. The latest single crash is always tried, because only few crashes come after the last save.
+and then pairs. Unless the time is up, the latest single crash is tried too, because few crashes come after the last save.
 The second crash of a pair is drawn from the points of the restarted attempt, so it
 also hits code that runs only during recovery. Hypothesis shrinks a failure towards one crash of all
 ranks, at an early step.
