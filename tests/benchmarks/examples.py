@@ -3,8 +3,7 @@
 from hypothesis import seed
 
 import simharness as sim
-from tests.benchmarks.measuring import Row, Scale, Spread, ratio
-from tests.benchmarks.searches import processor_seconds
+from tests.benchmarks.measuring import Row, Scale, Spread, processor_seconds, ratio
 from tests.processes.running import run
 
 _ENTRY = "tests.processes.apps.talking:echo"

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
@@ -81,6 +81,19 @@ def processor_s(work: Callable[[], object]) -> float:
     started = time.process_time()
     work()
     return time.process_time() - started
+
+
+def processor_seconds() -> float:
+    """Return the CPU seconds of this process and its descendants, since their start. Unlike `cpu_clock`, it needs no permission."""
+    times: dict[int, tuple[int, float]] = {}
+    for file in Path("/proc").glob("[0-9]*/stat"):
+        with suppress(OSError):  # the process has ended
+            fields = file.read_text().rpartition(")")[2].split()
+            times[int(file.parent.name)] = int(fields[1]), sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+    family = {os.getpid()}
+    while more := {process for process, (parent, _) in times.items() if parent in family} - family:
+        family |= more
+    return sum(times[process][1] for process in family)
 
 
 @contextmanager

@@ -23,7 +23,10 @@ import pytest
 from properties.real.entries import Entry
 from properties.real.environments import environment
 from properties.real.libraries.known_bugs import ENTRIES
-from tests.benchmarks.searches import ROOT, FirstFailure, processor_seconds
+from simharness.search import session_options
+from simharness.search.failures import Failure
+from tests.benchmarks.measuring import processor_seconds
+from tests.documents import ROOT
 
 TARGET: Final = """
 from hypothesis import Phase, settings
@@ -44,9 +47,27 @@ class Search(NamedTuple):
     output: str
 
 
+class FirstFailure:
+    """A pytest plugin that records the CPU time at which the first failure is printed."""
+
+    at_s: float | None = None
+
+    def pytest_collection_finish(self) -> None:
+        """Wrap the method that prints a failure."""
+        observer = session_options.current().observer
+        print_failure = observer.failed
+
+        def failed(failure: Failure) -> None:
+            print_failure(failure)
+            if self.at_s is None:
+                self.at_s = processor_seconds()
+
+        observer.failed = failed  # type: ignore[method-assign]
+
+
 def search_here(name: str, packages: str, options: Sequence[str]) -> Search:
     """Run pytest on the property of a bug in this process."""
-    sys.path[:0] = ROOT, packages
+    sys.path[:0] = str(ROOT), packages
     first, output = FirstFailure(), io.StringIO()
     with tempfile.TemporaryDirectory() as directory, chdir(directory), redirect_stdout(output), redirect_stderr(output):
         Path("test_target.py").write_text(TARGET.format(name=name.title().replace("_", "")), encoding="utf-8")

@@ -25,7 +25,7 @@ from simharness.processes.net.names import HostNames
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.run import MemorySink, engine_for
-from tests.benchmarks.searches import processor_seconds
+from tests.benchmarks.measuring import processor_seconds
 from tests.documents import ROOT
 from tests.processes.executable.support import scenario_of, shell
 from tests.processes.running import S

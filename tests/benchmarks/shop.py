@@ -35,7 +35,7 @@ from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario.scenario import faults_of
 from simharness.simulator.scenario.triggers import mutation_of
 from simharness.simulator.scenario_files.loader import load
-from tests.benchmarks.searches import processor_seconds
+from tests.benchmarks.measuring import processor_seconds
 
 SHOP: Final = Path(__file__).parents[2] / "examples" / "shop"
 BUGS: Final = sorted(patch.stem for patch in SHOP.glob("bugs/*.patch"))

@@ -50,7 +50,7 @@ class Row(NamedTuple):
 
     def __str__(self) -> str:
         trials = f"{self.search.trials_run} of {self.search.trials_listed}"
-        return _COLUMNS.format(self.name, self.variant, self.outcome, trials, round(self.cpu_seconds), self.detail)
+        return _COLUMNS.format(self.name, self.variant, self.outcome, trials, f"{self.cpu_seconds:.0f}", self.detail)
 
 
 class Runner:
