@@ -27,7 +27,8 @@ Config = Mapping[str, Any] | st.SearchStrategy[Mapping[str, Any]]
 PeerKinds = Kind | str | Mapping[Any, Number]
 """A host kind or its name; or several, each with its number of peers."""
 
-LETTERS = "abcdefghijklmnopqrstuvwxyz"
+LETTERS = "abcdefghijklmnopqstuvwxyz"
+"""There is no `r`, because the default relay is `R`, and ids must differ in more than case."""
 DEFAULT_DURATION_NS: Final = 20_000 * NS_PER_MS
 """The duration of a base scenario. `max_duration_ms` of a property replaces it."""
 
@@ -35,7 +36,7 @@ Numbers = Mapping[str, int]
 
 
 def peer_ids(count: int) -> tuple[str, ...]:
-    """Return the ids that `sim.meshes` gives to `count` peers: letters for up to 26 peers, otherwise numbers.
+    """Return the ids that `sim.meshes` gives to `count` peers: letters except `r` for up to 25 peers, otherwise numbers.
 
     Example:
         >>> sim.strategies.peer_ids(3)

@@ -43,6 +43,12 @@ def test_a_base_passes_the_loader(shape, data):
     assert loads(emit(base), KINDS) == base
 
 
+@pytest.mark.parametrize("peers", [17, 18, 25, 26])
+def test_no_peer_has_the_letter_of_the_relay(peers):
+    base = find(relayed(peers=peers), lambda _: True)
+    assert loads(emit(base), KINDS) == base
+
+
 @settings(max_examples=15)
 @given(
     base=swim_meshes(
@@ -147,7 +153,7 @@ def test_relay_policies_are_numbers_or_spaces():
 
 def test_ids_sort_as_they_count():
     """Ids are letters while they last, then numbers of one width: sorted order is declared order."""
-    for count in (1, 26, 27, 1_000, 10_000):
+    for count in (1, 25, 26, 1_000, 10_000):
         ids = peer_ids(count)
         assert len(ids) == count
         assert list(ids) == sorted(ids)
