@@ -13,9 +13,11 @@ from hypothesis.internal.entropy import deterministic_PRNG
 
 from simharness.simulator.scenario_files.requirements import unmet_requirements
 from simharness.stateful.machine import SimulationMachine
+from simharness.support.errors import UnavailableError
 from tests.chromium import browser  # noqa: F401  # a fixture
 from tests.cli.support import Terminal
 from tests.documents import ROOT
+from tests.processes.executable.support import what_is_missing
 
 # These are projects of their own, which need other packages.
 collect_ignore = ["benchmarks/cluster_bugs/project", "benchmarks/deployments", "benchmarks/textbook/project"]
@@ -80,6 +82,13 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     """Add the marker `nightly` to the slow tests of finished parts."""
     if item.get_closest_marker("slow") and any(item.path.is_relative_to(folder) for folder in _FINISHED):
         item.add_marker("nightly")
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Skip a test whose marker `needs` is not met here, or fail it under `--sim-no-skip`."""
+    for mark in item.iter_markers("needs"):
+        if reason := what_is_missing(*mark.args):
+            raise UnavailableError(reason)
 
 
 def pytest_collection_finish() -> None:

@@ -19,7 +19,7 @@ from tests.processes.running import LINK, Ran, S, run_scenario
 
 
 def needs(*programs: str, packages: tuple[str, ...] = ()) -> pytest.MarkDecorator:
-    """Mark a test that needs the tracer, these programs and these Python packages. See `conftest.py`."""
+    """Mark a test that needs the tracer, these programs and these Python packages. See `tests/conftest.py`."""
     return pytest.mark.needs(programs, packages)
 
 
