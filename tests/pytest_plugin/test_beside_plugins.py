@@ -49,7 +49,7 @@ def frozen_clock({0}):
 class Result(NamedTuple):
     outcomes: dict[str, str]
     """The outcome of each test."""
-    failures: dict[str, tuple[str, str]]
+    failures: list[tuple[str, str]]
     """The scenario file and the digest of the events of each failure. The file names the runtime."""
     output: str
 
@@ -79,10 +79,11 @@ def run(python: str, folder: Path, *options: str, conftest: str = "") -> Result:
         )
         for case in ET.parse(folder / "junit.xml").iter("testcase")  # noqa: S314  # pytest wrote it
     }
-    failures = {
-        file.parent.name: (file.read_text("utf-8").replace(_DJANGO_LINE, ""), _digest(file.parent))
+    # The names of the folders are not compared, because each has a hash of the file with its Django line.
+    failures = sorted(
+        (file.read_text("utf-8").replace(_DJANGO_LINE, ""), _digest(file.parent))
         for file in folder.glob(".simharness/failures/*/scenario.toml")
-    }
+    )
     return Result(outcomes, failures, output)
 
 

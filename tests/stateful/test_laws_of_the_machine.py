@@ -80,7 +80,7 @@ def test_law_1_the_file_and_the_machine_have_one_digest():
         assert stats.determinism.second_runs == stats.counts.examples
         examples, counters = examples + stats.counts.examples, counters + stats.counters
     assert examples >= 500
-    of_programs = ("stall", "connection_", "dns_")  # no base has a program; tests/processes/ counts these
+    of_programs = ("stall", "slow_disk", "connection_", "dns_")  # no base has a program; tests/processes/ counts these
     assert [kind for kind in FAULTS if not counters[kind] and not kind.startswith(of_programs)] == []
 
 
@@ -220,6 +220,7 @@ def test_law_2_an_example_database_changes_nothing(alone, tmp_path):
     session(tmp_path, "-n", "0", seed=3)
     assert (tmp_path / ".hypothesis").exists()
     shutil.rmtree(tmp_path / ".simharness/known")  # these would run before the search
+    shutil.rmtree(tmp_path / ".simharness/failures")  # a session keeps the failures of earlier ones
     assert session(tmp_path, "-n", "0") == alone
 
 

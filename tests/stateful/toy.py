@@ -79,6 +79,7 @@ class StoringHost(StreamHost):
     def tick(self, now_ns):
         self._disk.write("sent", b"%d" % self._sent)
         self._disk.sync("sent")
+        self._disk.sync_dir()
         return super().tick(now_ns)
 
 
