@@ -159,7 +159,7 @@ def test_the_on_demand_jobs_cover_every_seed_bug_and_preset(tmp_path: Path) -> N
     assert re.findall(r"== presets-(\w+):", lane.outcome.stdout) == [*presets.NAMES]
     assert "training" in [args.target for args in sweeps]
     assert selected_markers(lane) == {""}
-    assert ["lowest-direct" in words for words in lane.of("uv")] == [True, True]
+    assert ["lowest-direct" in words for words in lane.of("uv")] == [True] * 3
 
 
 def list_steps(script: str, *names: str) -> list[str]:
@@ -167,9 +167,9 @@ def list_steps(script: str, *names: str) -> list[str]:
     return [line.split()[0] for line in output.splitlines()]
 
 
-def test_a_night_has_about_twenty_jobs() -> None:
+def test_a_night_has_fewer_than_thirty_jobs() -> None:
     """Benchmarks and the long checks of finished parts belong in `.ci/on_demand`."""
-    assert len(list_steps("nightly")) <= 25
+    assert len(list_steps("nightly")) < 30
 
 
 def test_each_entry_with_an_accepted_file_has_a_nightly_job() -> None:
@@ -179,7 +179,12 @@ def test_each_entry_with_an_accepted_file_has_a_nightly_job() -> None:
 
 def test_names_narrow_the_list() -> None:
     """The workflow builds its matrix this way."""
-    assert list_steps("on_demand", "oldest", "torch") == ["oldest-core", "oldest-programs", "torch"]
+    assert list_steps("on_demand", "oldest", "torch") == [
+        "oldest-core",
+        "oldest-programs",
+        "oldest-executables",
+        "torch",
+    ]
 
 
 def test_a_lane_goes_on_after_another_digest(tmp_path: Path) -> None:
@@ -211,8 +216,12 @@ def test_a_job_ends_with_its_result(wrong: str, code: int, result: str, tmp_path
 
 
 def test_a_name_selects_its_parts_which_cover_all_tests(tmp_path: Path) -> None:
-    core, programs = Played(tmp_path, "on_demand", "--percent", "1", "oldest").of("pytest")
-    assert core[3:] == [*(f"--ignore={path}" for path in programs[3:]), "tests/"]
+    calls = Played(tmp_path, "on_demand", "--percent", "1", "oldest").of("pytest")
+    core, programs, executables = (words[3:] for words in calls)
+    without_executables = [f"--ignore={path}" for path in executables]
+    folders = [word for word in programs if not word.startswith("--")]
+    assert programs == [*without_executables, *folders]
+    assert core == [*(f"--ignore={path}" for path in folders), *without_executables, "tests/"]
 
 
 def test_a_run_ends_at_the_first_command_that_fails(tmp_path: Path) -> None:
