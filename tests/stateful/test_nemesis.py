@@ -149,9 +149,11 @@ def test_a_fault_is_not_repeated_while_it_lasts():
 
 def test_each_link_gets_its_own_delay():
     allowed = sim.faults(sim.fault.RelayBuffer, peers=[SERVER])
-    delays = run_plan(incident(Cue.TIME, step(sim.fault.RelayBuffer, Role.LEADER)), allowed=allowed).mutations
-    assert all(len(delay.links) == 1 and "c" in delay.peers_hit() for delay in delays)
-    assert len({delay.floor_ns for delay in delays}) > 1
+    # Some seeds delay only one link, and which ones do depends on the version of Hypothesis.
+    steps = [step(sim.fault.RelayBuffer, Role.LEADER, seed=seed) for seed in range(4)]
+    runs = [run_plan(incident(Cue.TIME, one), allowed=allowed).mutations for one in steps]
+    assert all(len(delay.links) == 1 and "c" in delay.peers_hit() for delays in runs for delay in delays)
+    assert any(len({delay.floor_ns for delay in delays}) > 1 for delays in runs)
 
 
 def test_kills_leave_a_peer_up_and_have_no_forbidden_repair():
