@@ -17,7 +17,6 @@ from simharness.support.errors import UnavailableError
 from tests.chromium import browser  # noqa: F401  # a fixture
 from tests.cli.support import Terminal
 from tests.documents import ROOT
-from tests.processes.executable.support import what_is_missing
 
 # These are projects of their own, which need other packages.
 collect_ignore = ["benchmarks/cluster_bugs/project", "benchmarks/deployments", "benchmarks/textbook/project"]
@@ -87,6 +86,9 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     """Skip a test whose marker `needs` is not met here, or fail it under `--sim-no-skip`."""
     for mark in item.iter_markers("needs"):
+        # The tests of the core also run without `simharness.processes`.
+        from tests.processes.executable.support import what_is_missing
+
         if reason := what_is_missing(*mark.args):
             raise UnavailableError(reason)
 
