@@ -6,7 +6,7 @@ from pathlib import Path
 from statistics import mean, median
 
 from tests.benchmarks.baselines import heap_loop, simpy_mesh
-from tests.benchmarks.measuring import Row, Scale, Spread, child, processor_s, ratio, rounds
+from tests.benchmarks.measuring import Row, Scale, Spread, child, cpu_seconds_of, ratio, rounds
 from tests.benchmarks.meshes import echo_text, loaded, run_dropping, scratch
 
 PEERS = 8
@@ -106,7 +106,7 @@ def _one_size(events: int) -> float:
         counts: list[int] = []
         signal.signal(signal.SIGALRM, sample)
         signal.setitimer(signal.ITIMER_REAL, 0.01, 0.01)
-        seconds = processor_s(lambda: (sample(), counts.append(bundles.run_recording(scenario))))
+        seconds = cpu_seconds_of(lambda: (sample(), counts.append(bundles.run_recording(scenario))))
         signal.setitimer(signal.ITIMER_REAL, 0)
         return (seconds - sum(samples)) / counts[0] / mean(samples) * ADDITIONS
 

@@ -3,7 +3,7 @@
 from hypothesis import seed
 
 import simharness as sim
-from tests.benchmarks.measuring import Row, Scale, Spread, processor_seconds, ratio
+from tests.benchmarks.measuring import Row, Scale, Spread, cpu_seconds_so_far, ratio
 from tests.processes.running import run
 
 _ENTRY = "tests.processes.apps.talking:echo"
@@ -24,13 +24,13 @@ def program_examples(scale: Scale) -> list[Row]:
     run(_ENTRY, peers=("a", "b"), seconds=1)  # it starts the template
     searched, plain = [], []
     for _ in range(scale.of(3, 1)):
-        start_s = processor_seconds()
+        start_s = cpu_seconds_so_far()
         Echo.TestCase().runTest()
-        middle_s = processor_seconds()
+        middle_s = cpu_seconds_so_far()
         for _ in range(count):
             run(_ENTRY, peers=("a", "b"), seconds=_SECONDS)
         searched.append((middle_s - start_s) * 1_000 / count)
-        plain.append(max(processor_seconds() - middle_s, 0.01) * 1_000 / count)  # the kernel counts in hundredths
+        plain.append(max(cpu_seconds_so_far() - middle_s, 0.01) * 1_000 / count)  # the kernel counts in hundredths
     return [
         Row("one example", Spread.over(searched).shown(" ms")),
         Row("one example against a run without faults", ratio(searched, plain).shown()),

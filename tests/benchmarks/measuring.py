@@ -76,14 +76,14 @@ def number(value: float) -> str:
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
-def processor_s(work: Callable[[], object]) -> float:
+def cpu_seconds_of(work: Callable[[], object]) -> float:
     """Return the processor seconds of one call: on a shared machine they say more than the clock on the wall."""
     started = time.process_time()
     work()
     return time.process_time() - started
 
 
-def processor_seconds() -> float:
+def cpu_seconds_so_far() -> float:
     """Return the CPU seconds of this process and its descendants, since their start. Unlike `cpu_clock`, it needs no permission."""
     times: dict[int, tuple[int, float]] = {}
     for file in Path("/proc").glob("[0-9]*/stat"):
@@ -118,7 +118,7 @@ def rounds(candidates: Mapping[str, Callable[[], object]], count: int) -> dict[s
     times: dict[str, list[float]] = {name: [] for name in candidates}
     for turn in range(count + 1):
         for name, work in candidates.items():
-            seconds = processor_s(work)
+            seconds = cpu_seconds_of(work)
             if turn:
                 times[name].append(seconds)
     return times

@@ -25,7 +25,7 @@ from properties.real.environments import environment
 from properties.real.libraries.known_bugs import ENTRIES
 from simharness.search import session_options
 from simharness.search.failures import Failure
-from tests.benchmarks.measuring import processor_seconds
+from tests.benchmarks.measuring import cpu_seconds_so_far
 from tests.documents import ROOT
 
 TARGET: Final = """
@@ -60,7 +60,7 @@ class FirstFailure:
         def failed(failure: Failure) -> None:
             print_failure(failure)
             if self.at_s is None:
-                self.at_s = processor_seconds()
+                self.at_s = cpu_seconds_so_far()
 
         observer.failed = failed  # type: ignore[method-assign]
 
@@ -73,7 +73,7 @@ def search_here(name: str, packages: str, options: Sequence[str]) -> Search:
         Path("test_target.py").write_text(TARGET.format(name=name.title().replace("_", "")), encoding="utf-8")
         # A symptom may be in a library frame, which only the full report has.
         status = pytest.main(["-v", "-p", "no:cacheprovider", "-p", "no:anyio", *options], plugins=[first])
-    return Search(status == pytest.ExitCode.OK, first.at_s or processor_seconds(), output.getvalue())
+    return Search(status == pytest.ExitCode.OK, first.at_s or cpu_seconds_so_far(), output.getvalue())
 
 
 def search(entry: Entry, seed: int) -> Search:

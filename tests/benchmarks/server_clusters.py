@@ -25,7 +25,7 @@ from simharness.processes.net.names import HostNames
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.run import MemorySink, engine_for
-from tests.benchmarks.measuring import processor_seconds
+from tests.benchmarks.measuring import cpu_seconds_so_far
 from tests.documents import ROOT
 from tests.processes.executable.support import scenario_of, shell
 from tests.processes.running import S
@@ -103,12 +103,12 @@ class Cost(NamedTuple):
 
 def _measure(run_until: Callable[[int], None]) -> Cost:
     """Measure a cluster in this process's descendants. `run_until` runs it up to the given second."""
-    before_s = processor_seconds()
+    before_s = cpu_seconds_so_far()
     run_until(_START_S)
-    started_s = processor_seconds()
+    started_s = cpu_seconds_so_far()
     for second in range(1, _MEASURED_S + 1):
         run_until(_START_S + second)
-    return Cost(started_s - before_s, 1000 * (processor_seconds() - started_s) / _MEASURED_S)
+    return Cost(started_s - before_s, 1000 * (cpu_seconds_so_far() - started_s) / _MEASURED_S)
 
 
 def _check_requests(cluster: Cluster, successes: int) -> None:

@@ -35,7 +35,7 @@ from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario.scenario import faults_of
 from simharness.simulator.scenario.triggers import mutation_of
 from simharness.simulator.scenario_files.loader import load
-from tests.benchmarks.measuring import processor_seconds
+from tests.benchmarks.measuring import cpu_seconds_so_far
 
 SHOP: Final = Path(__file__).parents[2] / "examples" / "shop"
 BUGS: Final = sorted(patch.stem for patch in SHOP.glob("bugs/*.patch"))
@@ -60,20 +60,20 @@ class Search:
         def searching(*arguments) -> None:
             show_example(*arguments)
             self.examples += 1
-            self.last_example_s = processor_seconds()
+            self.last_example_s = cpu_seconds_so_far()
             self.first_example_s = self.first_example_s or self.last_example_s
 
         def found(failure) -> None:
             self.examples, self.failed_s, self.report_real_s = (
                 failure.discovery.examples,
-                processor_seconds(),
+                cpu_seconds_so_far(),
                 -time.monotonic(),
             )
             save_failure(failure)
 
         def failed(failure) -> None:
             show_failure(failure)
-            self.report_s = processor_seconds() - self.failed_s
+            self.report_s = cpu_seconds_so_far() - self.failed_s
             self.report_real_s += time.monotonic()
             if not self.shrinks:
                 pytest.exit("found")
@@ -99,7 +99,7 @@ def _search_here(shop: Path, options: Sequence[str], search: Search) -> Search:
         search.status = int(
             pytest.main(["-q", "--disable-warnings", "-p", "no:cacheprovider", *options], plugins=[search])
         )
-    search.ended_s, search.output = processor_seconds(), output.getvalue()
+    search.ended_s, search.output = cpu_seconds_so_far(), output.getvalue()
     search.failure = "; ".join(map(describe, Path(".simharness").glob("failures/*/scenario.toml")))
     return search
 

@@ -16,7 +16,7 @@ from simharness.systems.training.planted_bugs import SWEPT_BUGS
 from simharness.systems.training.schedules import JobSeed, scenario_of
 from simharness.systems.training.sweep import Jobs
 from tests.benchmarks import training_cost
-from tests.benchmarks.measuring import Row, Scale, Spread, child, processor_s, ratio, rounds
+from tests.benchmarks.measuring import Row, Scale, Spread, child, cpu_seconds_of, ratio, rounds
 from tests.benchmarks.meshes import KINDS, run_dropping, scratch
 
 _WORKERS = 8
@@ -108,7 +108,7 @@ def training_sweep(scale: Scale) -> list[Row]:
     rates = []
     for first in range(0, scale.of(50, 1), 10):
         cases = [(seed, case) for seed in range(first + 1, first + scale.of(11, 2)) for case in jobs.cases]
-        taken = processor_s(lambda cases=cases: [jobs.row(*case) for case in cases])
+        taken = cpu_seconds_of(lambda cases=cases: [jobs.row(*case) for case in cases])
         rates.append(len(cases) / taken)
     return [Row.at_least("runs of the sweep", Spread.over(rates), 3.0, unit=" a second")]
 
