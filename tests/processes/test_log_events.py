@@ -6,7 +6,7 @@ import simharness as sim
 from simharness.processes.host.log_events import with_log_events
 from simharness.processes.net.names import HostNames
 from simharness.simulator.scenario_files.emit import emit
-from tests.processes.executable.support import what_is_missing
+from tests.processes.executable.support import needs
 
 ADDRESS_OF_B = HostNames("ab").address_of["b"]
 
@@ -20,7 +20,7 @@ def load(folder, rule):
     return sim.load(file)
 
 
-@pytest.mark.skipif(bool(what_is_missing((), ())), reason="executables do not run here")
+@needs()
 def test_the_rules_survive_in_a_saved_file(tmp_path):
     saved = tmp_path / "saved.toml"
     rule = r"pattern = '(?P<by>\S+) won term (?P<term>\d+)', kind = 'Elected', role = 'leader', as_peer_id = ['by']"

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.services.test_fault_variants import needs_tracer
+from tests.processes.executable.support import needs
 from tests.support.test_stale_bytecode import check_that_the_edited_code_runs
 
 
@@ -16,12 +16,12 @@ from tests.support.test_stale_bytecode import check_that_the_edited_code_runs
         pytest.param(
             '{ id = "a", kind = "executable", kind_config = { command = ["python", "-m", "script"] } }',
             id="executable",
-            marks=needs_tracer,
+            marks=needs(),
         ),
         pytest.param(
             '{ id = "a", kind = "executable", kind_config = { command = ["python", "-O", "-m", "script"] } }',
             id="executable with -O",
-            marks=needs_tracer,
+            marks=needs(),
         ),
     ],
 )

@@ -19,13 +19,12 @@ from simharness.services.faults.variant_faults import LISTED_KINDS, faults_for, 
 from simharness.simulator.scenario.faults.peers import Restart
 from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario_files.emit import emit
-from tests.processes.executable.support import what_is_missing
+from tests.processes.executable.support import needs
 from tests.services.apps import checkpoints, planned
 from tests.services.apps import ledger_cases as cases
 from tests.services.test_runs import scenario_of
 
 pytestmark = pytest.mark.slow
-needs_tracer = pytest.mark.skipif(bool(what_is_missing((), ())), reason="needs executables")
 
 
 def errors_of(run) -> str:
@@ -65,7 +64,7 @@ def with_variant(test, variant: FaultVariant, site_type: str, word: str, nth: in
         ("push", (FaultVariant.REPLY_HELD, "reply", "WATCH", 2), "the last call returned []"),
         ("outage", (FaultVariant.LONG_OUTAGE, "request", "READ"), "the last call returned []"),
         pytest.param(
-            "child", (FaultVariant.CHILD_KILLED, "request", "READ"), "the last call returned []", marks=needs_tracer
+            "child", (FaultVariant.CHILD_KILLED, "request", "READ"), "the last call returned []", marks=needs()
         ),
     ],
 )
@@ -169,7 +168,7 @@ def test_the_last_simple_command_replaces_the_shell(script: str) -> None:
     assert sim.service(script.replace("@", "")).command == ("sh", "-c", script.replace("@", "exec "))
 
 
-@needs_tracer
+@needs()
 def test_a_shell_does_not_hide_a_hung_shutdown() -> None:
     run = sim.simulate(with_variant(cases.deaf_in_shell, FaultVariant.CALLER_STOPPED, "reply", "done"))
     assert "has not returned after 40 s" in errors_of(run)
@@ -198,7 +197,7 @@ def test_sigkill_follows_a_single_sigterm_if_the_block_allows_crashes() -> None:
     assert forbidden_in(sim.simulate(replace(gentle, triggered=scenario.triggered))) == [first]
 
 
-@needs_tracer
+@needs()
 def test_no_other_fault_excuses_a_killed_child() -> None:
     run = sim.simulate(with_variant(cases.own_kill, FaultVariant.REPLY_LOST, "reply", "READ"))
     assert run.trace.of_kind("ProgramFailed")[0].event["not_excused"] == "connection_reset causes no lost child process"

@@ -12,7 +12,7 @@ from simharness.report.story.run_story import Story
 from simharness.search.judge_run import judge_first_run, run_example
 from simharness.services.guest.closed_port import why_closed
 from simharness.simulator.plugins.registry import KINDS
-from tests.processes.executable.support import what_is_missing
+from tests.processes.executable.support import needs
 from tests.services.apps import first_day
 from tests.services.test_runs import scenario_of
 
@@ -39,9 +39,8 @@ def test_a_refused_connection_says_where_the_service_listens(test, advice: str) 
 
 
 @pytest.mark.slow
+@needs()
 def test_executables_get_the_same_advice() -> None:
-    if reason := what_is_missing((), ()):
-        pytest.skip(reason)
     assert LOOPBACK in report_of(first_day.loopback_of_an_executable)
     assert LOCALHOST in report_of(first_day.localhost_of_an_executable)
 

@@ -7,18 +7,16 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.support.errors import UnavailableError
 from tests.documents import block, play
-from tests.processes.executable.support import what_is_missing
+from tests.processes.executable.support import needs
 
 PAGE = "docs/how-to/run_real_servers.md"
 
 
 @pytest.mark.slow
 @pytest.mark.nightly
+@needs("redis-server", "redis-cli")
 def test_the_cluster_forms_and_survives_restarts(tmp_path: Path) -> None:
-    if reason := what_is_missing(("redis-server", "redis-cli"), ()):
-        raise UnavailableError(reason)
     tmp_path.joinpath("test_cluster.py").write_text(block(PAGE, "recipe", "cluster").text, "utf-8")
     play(block(PAGE, "recipe", "run the cluster").text, tmp_path)
 

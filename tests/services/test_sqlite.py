@@ -20,9 +20,8 @@ from simharness.services.faults.fault_variant import FaultVariant
 from simharness.services.faults.variant_faults import faults_for, variants_at
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.resolved import read_resolved
-from simharness.support.errors import UnavailableError
 from simharness.support.run_context.process_snapshots import drop_snapshots, using_snapshots
-from tests.processes.executable.support import what_is_missing
+from tests.processes.executable.support import needs
 from tests.services.apps import sqlite_store
 from tests.services.test_runs import scenario_of
 
@@ -40,9 +39,8 @@ def added_in(run: sim.Run) -> list[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("start", ["warm", "cold"])
+@needs()
 def test_statements_interleave_and_a_fault_comes_before_one(start: str) -> None:
-    if reason := what_is_missing((), ()):
-        raise UnavailableError(reason)
     scenario = scenario_of(getattr(sqlite_store, start))
     with using_snapshots():
         run = sim.simulate(scenario)

@@ -4,18 +4,12 @@ import pytest
 
 import simharness as sim
 from simharness.processes.shared.interactions import INTERACTION, interaction_of
-from tests.processes.executable.support import what_is_missing
+from tests.processes.executable.support import needs
 from tests.services.apps import shared_volume
 from tests.services.test_runs import scenario_of
 from tests.services.test_search import search_of
 
-pytestmark = pytest.mark.slow
-
-
-@pytest.fixture(autouse=True)
-def _tracer() -> None:
-    if reason := what_is_missing((), ()):
-        pytest.skip(reason)
+pytestmark = [pytest.mark.slow, needs()]
 
 
 def test_examples_share_a_snapshot_but_no_files() -> None:
