@@ -183,6 +183,17 @@ class FileSystem:
             real = os.path.realpath(real)
         return self._volumes.disk if self.volume_of(real) else self._disk
 
+    def device_of(self, real: str, *, follows: bool = False) -> int:
+        """Return the `st_dev` of a private file: 1 on the disk, 2 on a volume, and 3 in `/tmp` and the like.
+
+        Programs compare these numbers. MariaDB never syncs its log if that is on the device of `/dev/shm`.
+        """
+        if follows and real.startswith("/proc/"):
+            real = os.path.realpath(real)
+        if self.volume_of(real):
+            return 2
+        return 3 if real.startswith(self._volatile_root) else 1
+
     def refuse_on_volume(self, real: str, what: str) -> None:
         """Fail the run if a file is on a volume. `what` is a feature that works only within one machine."""
         if self.volume_of(real):

@@ -144,3 +144,16 @@ def test_a_name_that_extends_a_writable_path_is_read_only(tmp_path: Path) -> Non
     script = f"for name in data data2; do cd {tmp_path}/$name || exit; test -w $PWD; echo $?; done"
     peer = shell(script, env={"PATH": f"/usr/bin:/bin:{tmp_path}/data2"}, writable=[str(tmp_path / "data")])
     assert run({"a": peer}).printed() == ["0", "1"]
+
+
+def test_the_disk_and_the_volatile_directories_are_different_devices() -> None:
+    """MariaDB never syncs a log that is on the device of `/dev/shm`. Every way to a file must give the same device."""
+    script = """
+        touch own /dev/shm/file
+        exec 3< own 4< /dev/shm/file
+        echo $(stat -L -c %d . own /dev/fd/3; stat -c %d - <&3)
+        echo $(stat -L -c %d /dev/shm /dev/shm/file /dev/fd/4; stat -c %d - <&4)
+    """
+    on_disk, in_memory = (set(line.split()) for line in run({"a": shell(script)}).printed())
+    assert len(on_disk) == len(in_memory) == 1
+    assert on_disk != in_memory

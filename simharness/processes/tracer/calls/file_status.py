@@ -35,7 +35,6 @@ from simharness.processes.tracer.calls.path_arguments import (
     rewritten_arguments,
 )
 from simharness.processes.tracer.file_system import Location
-from simharness.processes.tracer.shared.peer_disk import PeerDisk
 from simharness.processes.tracer.threads import Thread
 from simharness.processes.tracer.virtual_files import link_of
 
@@ -73,7 +72,7 @@ def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: 
     if not location.is_private and (location.project_path or not location.is_rewritten):
         return _stat_host_file(thread, location, address, follows=not no_follow)
     status = real_status(thread, location.real, follows=not no_follow)
-    simulated = _simulated_status(thread, status, thread.machine.files.disk_of(location.real, follows=not no_follow))
+    simulated = _simulated_status(thread, status, location.real, follows=not no_follow)
     if stat.S_ISLNK(status.st_mode):  # its size is the length of its target
         simulated.size = len(os.fsencode(_guest_link_target(thread, location.real)))
     simulated.write(thread, address)
@@ -142,7 +141,7 @@ def _fstat(thread: Thread, descriptor: Int, address: int) -> HandlerResult:
     if link.startswith("/") and not link.startswith(("/dev/", "/proc/")) and not thread.machine.files.is_private(link):
         return RUN_FREE
     status = os.stat(f"fd/{descriptor}", dir_fd=thread.process.directory)
-    simulated = _simulated_status(thread, status, thread.machine.files.disk_of(link))
+    simulated = _simulated_status(thread, status, link)
     if link == thread.machine.files.sdk_file:
         # The C++ SDK never flushes its assertions, but glibc does so after each line if the file is a terminal.
         simulated.mode = stat.S_IFCHR | stat.S_IMODE(simulated.mode)
@@ -151,9 +150,10 @@ def _fstat(thread: Thread, descriptor: Int, address: int) -> HandlerResult:
     return 0
 
 
-def _simulated_status(thread: Thread, status: os.stat_result, disk: PeerDisk) -> Stat:
+def _simulated_status(thread: Thread, status: os.stat_result, real: str, *, follows: bool = False) -> Stat:
     """Return a status without the values that depend on the real file system."""
-    record = disk.record(status)
+    files = thread.machine.files
+    record = files.disk_of(real, follows=follows).record(status)
     is_directory = stat.S_ISDIR(status.st_mode)
     if is_directory:
         size = _BLOCK_BYTES
@@ -163,7 +163,7 @@ def _simulated_status(thread: Thread, status: os.stat_result, disk: PeerDisk) ->
         links = status.st_nlink
     seconds, rest_ns = divmod(record.modified_ns, _NS_PER_SECOND)
     return Stat(
-        dev=1 if disk is thread.machine.disk else 2,  # the volume disk has its own inode numbers
+        dev=files.device_of(real, follows=follows),
         ino=record.number,
         nlink=links,
         mode=status.st_mode,
