@@ -806,6 +806,7 @@ def run_probe(function, writing):
 
 def main():
     """Print the name and the result of each probe. Arguments: the module, and names if not all shall run."""
+    signal.pthread_sigmask(signal.SIG_SETMASK, [])  # the mask is inherited, and `perf stat` blocks SIGWINCH
     probes = kernel_probes.PROBES if sys.argv[1] == "kernel_probes" else PROBES
     for name in sys.argv[2:] or probes:
         reading, writing = os.pipe()
