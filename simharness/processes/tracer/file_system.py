@@ -175,21 +175,15 @@ class FileSystem:
         """Return the guest path of the volume that has a real path, or an empty string."""
         return self._volumes.volume_of(real) if self._volumes else ""
 
-    def disk_of(self, real: str, *, follows: bool = False) -> PeerDisk:
-        """Return the disk that keeps the `FileRecord` of a file. With `follows`, the path may be a link in `/proc`."""
-        if self._volumes is None:
-            return self._disk
-        if follows and real.startswith("/proc/"):
-            real = os.path.realpath(real)
-        return self._volumes.disk if self.volume_of(real) else self._disk
+    def disk_of(self, real: str) -> PeerDisk:
+        """Return the disk that keeps the `FileRecord` of a file."""
+        return self._volumes.disk if self._volumes and self.volume_of(real) else self._disk
 
-    def device_of(self, real: str, *, follows: bool = False) -> int:
+    def device_of(self, real: str) -> int:
         """Return the `st_dev` of a private file: 1 on the disk, 2 on a volume, and 3 in `/tmp` and the like.
 
         Programs compare these numbers. MariaDB never syncs its log if that is on the device of `/dev/shm`.
         """
-        if follows and real.startswith("/proc/"):
-            real = os.path.realpath(real)
         if self.volume_of(real):
             return 2
         return 3 if real.startswith(self._volatile_root) else 1

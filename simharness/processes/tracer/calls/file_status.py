@@ -72,7 +72,10 @@ def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: 
     if not location.is_private and (location.project_path or not location.is_rewritten):
         return _stat_host_file(thread, location, address, follows=not no_follow)
     status = real_status(thread, location.real, follows=not no_follow)
-    simulated = _simulated_status(thread, status, location.real, follows=not no_follow)
+    # `locate` has followed all links except those in `/proc`, and the device is that of the file behind the link.
+    follows_proc_link = not no_follow and location.real.startswith("/proc/")
+    real = os.path.realpath(location.real) if follows_proc_link else location.real
+    simulated = _simulated_status(thread, status, real)
     if stat.S_ISLNK(status.st_mode):  # its size is the length of its target
         simulated.size = len(os.fsencode(_guest_link_target(thread, location.real)))
     simulated.write(thread, address)
@@ -150,10 +153,10 @@ def _fstat(thread: Thread, descriptor: Int, address: int) -> HandlerResult:
     return 0
 
 
-def _simulated_status(thread: Thread, status: os.stat_result, real: str, *, follows: bool = False) -> Stat:
+def _simulated_status(thread: Thread, status: os.stat_result, real: str) -> Stat:
     """Return a status without the values that depend on the real file system."""
     files = thread.machine.files
-    record = files.disk_of(real, follows=follows).record(status)
+    record = files.disk_of(real).record(status)
     is_directory = stat.S_ISDIR(status.st_mode)
     if is_directory:
         size = _BLOCK_BYTES
@@ -163,7 +166,7 @@ def _simulated_status(thread: Thread, status: os.stat_result, real: str, *, foll
         links = status.st_nlink
     seconds, rest_ns = divmod(record.modified_ns, _NS_PER_SECOND)
     return Stat(
-        dev=files.device_of(real, follows=follows),
+        dev=files.device_of(real),
         ino=record.number,
         nlink=links,
         mode=status.st_mode,
@@ -221,7 +224,7 @@ def _guest_link_target(thread: Thread, real: str) -> str:
     text = "pipe:[0]" if text in machine.streams else machine.files.guest_path(text)
     # Matches "pipe:[INODE]", "socket:[INODE]", and "DIRECTORY/#INODE (deleted)" for O_TMPFILE.
     if match := re.fullmatch(r"(pipe:\[|socket:\[|.*/#)\d+(\]| \(deleted\))", text):
-        record = machine.files.disk_of(real, follows=True).record(os.stat(real))  # noqa: PTH116  # as above
+        record = machine.files.disk_of(os.path.realpath(real)).record(os.stat(real))  # noqa: PTH116  # as above
         return f"{match[1]}{record.number}{match[2]}"
     return text
 
