@@ -6,3 +6,4 @@ HEADERS: Final = ("sys/epoll.h",)
 
 EPOLL_CTL_ADD: Final = 1
 EPOLL_CTL_MOD: Final = 3
+EPOLLEXCLUSIVE: Final = 1 << 28

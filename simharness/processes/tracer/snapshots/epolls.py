@@ -20,7 +20,7 @@ from contextlib import ExitStack, contextmanager
 from typing import Final, NamedTuple
 
 from simharness.processes.tracer.abi.c_types import ULONG
-from simharness.processes.tracer.abi.epoll import EPOLL_CTL_ADD, EPOLL_CTL_MOD
+from simharness.processes.tracer.abi.epoll import EPOLL_CTL_ADD, EPOLL_CTL_MOD, EPOLLEXCLUSIVE
 from simharness.processes.tracer.abi.kcmp import KCMP_EPOLL_TFD, KcmpEpollSlot
 from simharness.processes.tracer.abi.native import EpollEvent
 from simharness.processes.tracer.ptrace import system_call
@@ -231,7 +231,7 @@ def _add_to_list(item: _Item) -> None:
         call_in(
             item.process.threads[0], "signalfd4", item.number, BUFFER, ULONG.size, 0, data=ULONG.pack(item.file.mask)
         )
-    elif item.is_ready() or item.events & select.EPOLLEXCLUSIVE:  # an exclusive item cannot be changed
+    elif item.is_ready() or item.events & EPOLLEXCLUSIVE:  # an exclusive item cannot be changed
         item.control(EPOLL_CTL_ADD)
     else:
         # The file is ready only for other events. Ask for those too, then narrow the mask again.
