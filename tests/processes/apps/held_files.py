@@ -18,6 +18,8 @@ from socket import AF_UNIX, SOL_SOCKET
 from kernel_probes import outcome, connected, udp_port
 from system_probes import c, child
 
+# The Python of conda-forge lacks these names and `os.memfd_create`, because it is built for an old C library.
+MFD_ALLOW_SEALING, F_ADD_SEALS, F_SEAL_GROW = 2, 1033, 4
 COPIED = {}
 MOMENT = 0.01
 PAGE = mmap.PAGESIZE
@@ -151,7 +153,7 @@ def files_without_a_name():
     deleted, replaced, memory = (
         create("gone/f", b"deleted"),
         create("g", b"old"),
-        os.memfd_create("m", os.MFD_ALLOW_SEALING),
+        c("memfd_create", b"m", MFD_ALLOW_SEALING),
     )
     again, unnamed, temporary = (
         os.open("gone/f", os.O_RDONLY),
@@ -162,7 +164,7 @@ def files_without_a_name():
     (
         os.write(memory, b"memory"),
         os.write(unnamed, b"unnamed"),
-        fcntl.fcntl(memory, fcntl.F_ADD_SEALS, fcntl.F_SEAL_GROW),
+        fcntl.fcntl(memory, F_ADD_SEALS, F_SEAL_GROW),
     )
     yield
     yield describe(deleted, again, replaced, memory, unnamed, temporary.fileno())

@@ -75,7 +75,7 @@ def locks_that_only_a_mapping_holds():
 def shared_memory():
     size, kept = (
         40 * PAGE,
-        [create(name) for name in ("open", "/dev/shm/closed", "/dev/shm/deleted")] + [os.memfd_create("m")],
+        [create(name) for name in ("open", "/dev/shm/closed", "/dev/shm/deleted")] + [c("memfd_create", b"m", 0)],
     )
     LIBC.mmap.restype = ctypes.c_void_p
     addresses = [LIBC.mmap(None, size, 3, mmap.MAP_SHARED | mmap.MAP_ANONYMOUS, -1, 0)]

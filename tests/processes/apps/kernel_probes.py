@@ -24,6 +24,8 @@ LIMITS = {}
 HERE = "127.0.0.1", 0
 IP_PKTINFO, IP_MTU_DISCOVER, IP_RECVTTL, IPV6_MTU_DISCOVER, UDP_SEGMENT, UDP_GRO = 8, 10, 12, 23, 103, 104
 """Python 3.11 lacks these names."""
+IPV6_DONTFRAG = 62
+"""The Python of conda-forge lacks this one."""
 
 
 def probe(function):
@@ -551,7 +553,7 @@ def values_of_ipv6_and_udp_options():
 @probe
 def ipv6_datagrams_that_may_not_be_fragmented():
     results = []
-    for option, value in ((socket.IPV6_DONTFRAG, 1), *[(IPV6_MTU_DISCOVER, mode) for mode in range(6)]):
+    for option, value in ((IPV6_DONTFRAG, 1), *[(IPV6_MTU_DISCOVER, mode) for mode in range(6)]):
         sock = curious_port(socket.AF_INET6, "::1")
         sock.setsockopt(IPPROTO_IPV6, option, value)
         results.append([outcome(sock.sendto, bytes(size), sock.getsockname()) for size in (65_488, 65_489)])

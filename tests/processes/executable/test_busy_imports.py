@@ -22,7 +22,7 @@ def test_workers_import_more_than_the_limit_allows() -> None:
     "script",
     [
         pytest.param(f"while true; do {PYTHON} -c 'import json'; done", id="restarts"),
-        pytest.param(f"{PYTHON} -c 'import importlib, stat\nwhile True: importlib.reload(stat)'", id="reloads"),
+        pytest.param(f"{PYTHON} -c 'import importlib, keyword\nwhile True: importlib.reload(keyword)'", id="reloads"),
         pytest.param(f"{PYTHON} -c 'import polling'", id="polls in an import"),
     ],
 )
