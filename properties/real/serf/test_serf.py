@@ -11,7 +11,7 @@ EVENTS = [
     {"pattern": r"EventMemberFailed: (?P<peer>\S+)", "kind": "SwimTransition", "to": "Dead"},
 ]
 CONFIG = {"command": ["sh", "-c", AGENT], "files": {"serf.json": "serf.json"}, "log_events": EVENTS}
-MEMBER = membership.Member("executable", config=CONFIG, settle_ms=40_000, tolerated_outage_ms=2_000)
+MEMBER = membership.Member("executable", config=CONFIG, settle_ms=40_000, tolerated_outage_ms=1_000)
 
 # Serf does not log its incarnation numbers.
 TestSerf = membership.properties(MEMBER, without=[membership.GossipFlap])
