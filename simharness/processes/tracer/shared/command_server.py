@@ -114,8 +114,9 @@ def _run(words: list[str], env: dict[str, str]) -> tuple[int, bytes, bytes]:
     redirections = [(os.POSIX_SPAWN_DUP2, output.writer, output.descriptor) for output in (stdout, stderr)]
     ignored_by_python = (signal.SIGPIPE, signal.SIGXFSZ)
     try:
-        # With its own session, a command that signals its process group cannot hit this server.
-        pid = os.posix_spawn(words[0], words, env, file_actions=redirections, setsid=True, setsigdef=ignored_by_python)
+        # In a process group of its own, a command that signals its group cannot hit this server.
+        # The Python of conda lacks `setsid=True`.
+        pid = os.posix_spawn(words[0], words, env, file_actions=redirections, setpgroup=0, setsigdef=ignored_by_python)
     except OSError as error:
         stdout.close_reader()
         stderr.close_reader()

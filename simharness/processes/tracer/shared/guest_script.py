@@ -71,7 +71,8 @@ def enter_machine() -> Any:
         os.close(reopened)
     if start["sidecar"]:
         _tag, command, env = start["sidecar"]  # a serialised `Sidecar`
-        request("detach_sidecar", os.posix_spawn(command[0], command, env, setsid=True))
+        # Signals to the program's group must miss the sidecar. The Python of conda lacks `setsid=True`.
+        request("detach_sidecar", os.posix_spawn(command[0], command, env, setpgroup=0))
     return start
 
 
