@@ -65,7 +65,14 @@ def take_notes(error: BaseException) -> list[str]:
 def is_quit(error: BaseException) -> bool:
     """Tell whether an exception comes from `quit` in a debugger of this process, as after a `breakpoint()` in a host."""
     bdb = sys.modules.get("bdb")  # slow to import, and already loaded if a debugger has run
-    return bdb is not None and isinstance(error, bdb.BdbQuit)
+    if bdb is None:
+        return False
+    if isinstance(error, SystemExit):  # from Python 3.14 on, pdb calls `sys.exit` itself
+        innermost = error.__traceback__
+        while innermost and innermost.tb_next:
+            innermost = innermost.tb_next
+        return innermost is not None and innermost.tb_frame.f_globals.get("__name__") == "pdb"
+    return isinstance(error, bdb.BdbQuit)
 
 
 @contextmanager

@@ -259,8 +259,9 @@ def test_quit_in_a_host_is_no_abort(tmp_path: Path) -> None:
     tmp_path.joinpath("hosts.py").write_text(host, "utf-8")
     text = scenario_text("unused", (), peers=1, seconds=1).replace('[program]\nentry = "unused"', "")
     tmp_path.joinpath("host.toml").write_text(text.replace('"program"', '"hosts:KIND"'), "utf-8")
-    code, shown = at_terminal(tmp_path, ("simharness", "run", "host.toml"), "quit\n")
-    assert (code, shown.endswith("quit\ninterrupted\n")) == (130, True), shown
+    typed, last_shown = ("quit\ny\n", "[y/n] ") if sys.version_info >= (3, 14) else ("quit\n", "quit\n")
+    code, shown = at_terminal(tmp_path, ("simharness", "run", "host.toml"), typed)
+    assert (code, shown.endswith(f"{last_shown}interrupted\n")) == (130, True), shown
 
 
 def with_turn_limit(folder: Path, entry: str | None, *args: str) -> tuple[str, ...]:

@@ -109,7 +109,7 @@ def run_all(runs: Sequence["FileRun"], debug_state: Debugging) -> int:
                 codes.append(file_run.run())
         except NoTerminal as error:
             raise OperationalError(str(error)) from None
-        except Exception as error:
+        except (Exception, SystemExit) as error:
             if is_quit(error):
                 raise DebuggerQuit from None
             raise
