@@ -25,6 +25,7 @@ CACHES = {
     "hypothesis.internal.conjecture.providers._sys_modules_len",
     "hypothesis.internal.entropy._known_random_state_hashes",
     "hypothesis.internal.reflection.eval_cache",
+    "hypothesis.stateful.RuleBasedStateMachine.__annotations_cache__",  # from Python 3.14 on
     "hypothesis.stateful.RuleBasedStateMachine._setup_state_per_class",
     "hypothesis.strategies.SearchStrategy.LABELS",
 }

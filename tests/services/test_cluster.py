@@ -76,13 +76,15 @@ def test_a_worker_that_is_killed_in_mid_search_changes_no_result(
 
     warnings: list[str] = []
     with local_cluster(2, processes=True) as dask_cluster, session_on(dask_cluster, warnings, seed=0) as session:
-        victims = [dask_cluster.workers[0].pid]
+        pids = {nanny.worker_address: nanny.pid for nanny in dask_cluster.workers.values()}
         send = WorkerPool.submit
 
-        def send_and_kill(*arguments) -> None:
-            send(*arguments)
-            if from_workers and victims:
-                os.kill(victims.pop(), signal.SIGKILL)
+        def send_and_kill(pool, call, item) -> None:
+            """Kill the worker that has just got an example, once. The loss of an idle one would need no warning."""
+            send(pool, call, item)
+            if from_workers and pids:
+                os.kill(pids[call.worker.address], signal.SIGKILL)
+                pids.clear()
 
         monkeypatch.setattr(WorkerPool, "submit", send_and_kill)
         assert search_for_the_bug(session) == on_one_core

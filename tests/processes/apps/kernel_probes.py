@@ -500,7 +500,9 @@ def control_messages_are_validated():
 def control_messages_are_cut_to_the_buffer():
     near, far = udp_port(), curious_port()
     near.setsockopt(IPPROTO_IP, socket.IP_TTL, 9), near.sendto(b"x", far.getsockname())
-    results = [far.recvmsg(1, size, socket.MSG_PEEK)[1:3] for size in (0, 15, 16, 20, 28, 32, 50, 72, 73)]
+    results = [far.recvmsg(1, size, socket.MSG_PEEK)[1:3] for size in (0, 15, 16, 20, 28, 32, 48, 72)]
+    # Built with a glibc before 2.36, Python drops a later message whose padding does not fit. So compare only the flags.
+    results += [far.recvmsg(1, size, socket.MSG_PEEK)[2] for size in (50, 73)]
     return results, far.recvmsg_into([bytearray(1)], 256)[:3]
 
 
