@@ -114,7 +114,7 @@ def _run(words: list[str], env: dict[str, str]) -> tuple[int, bytes, bytes]:
     redirections = [(os.POSIX_SPAWN_DUP2, output.writer, output.descriptor) for output in (stdout, stderr)]
     ignored_by_python = (signal.SIGPIPE, signal.SIGXFSZ)
     try:
-        # In a process group of its own, a command that signals its group cannot hit this server.
+        # The command gets a new process group, so its signals to that group cannot hit this server.
         # The Python of conda lacks `setsid=True`.
         pid = os.posix_spawn(words[0], words, env, file_actions=redirections, setpgroup=0, setsigdef=ignored_by_python)
     except OSError as error:
