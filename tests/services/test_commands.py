@@ -37,7 +37,14 @@ def failures_of(scenario: sim.Scenario) -> list[dict[str, Any]]:
 @needs()
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "name", ["returns_status_and_output", "records_a_log_line_once", "survives_a_restart", "ends_with_the_main_process"]
+    "name",
+    [
+        "returns_status_and_output",
+        "records_a_log_line_once",
+        "survives_a_restart",
+        "ends_with_the_main_process",
+        "has_its_own_process_group",
+    ],
 )
 def test_a_command_runs_on_the_machine_of_its_service(name: str) -> None:
     assert failures_of(scenario_of(getattr(commands, name))) == []

@@ -77,6 +77,13 @@ def ends_with_the_main_process(world):
 
 
 @sim.test(BESIDE)
+def has_its_own_process_group(world):
+    assert world.run("shell", "kill 0", check=False).returncode == -signal.SIGTERM
+    assert world.run("shell", "kill -0 $(cat pid); echo $?").stdout == "0\n"
+    assert "stops" not in world.logs("api")
+
+
+@sim.test(BESIDE)
 def outlasts_a_shutdown(world):
     with world.faults():
         time.sleep(1)
