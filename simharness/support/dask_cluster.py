@@ -149,12 +149,18 @@ class Cluster:
 
     def _result_of(self, task: "Future", address: str) -> Any:
         """Wait for a task. If its Dask worker is lost, Dask alone would wait for ever for that address to return."""
+        import asyncio  # noqa: PLC0415  # slow to import, and only Dask needs it
+
         from distributed import KilledWorker  # noqa: PLC0415  # an extra
 
+        # The timeout of `task.result` would cancel a request that the client shares between all tasks, and break them all.
+        gathering = self._client.gather(task, asynchronous=True)
+        result = asyncio.run_coroutine_threadsafe(gathering, self._client.loop.asyncio_loop)
         with suppress(KilledWorker):
             while address in self.thread_counts:
                 with suppress(TimeoutError):
-                    return task.result(_POLL_S)
+                    return result.result(_POLL_S)
+        task.release()  # this ends `gathering`
         raise WorkerEndedError("the worker is lost")
 
 

@@ -1,5 +1,6 @@
 """`simharness sweep --dask`: the same rows as the local pool, on a real scheduler, whatever happens to a worker."""
 
+import asyncio
 import os
 import resource
 import signal
@@ -217,6 +218,19 @@ def test_a_sweep_follows_a_cluster_that_grows_and_shrinks(monkeypatch: pytest.Mo
         scheduler.scale(1)
         assert any(pid not in (first, second) for pid in pids)
         pids.close()
+
+
+def test_a_result_may_take_longer_than_the_poll_interval(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A timeout once cancelled the client's request for results, and each later request failed."""
+    request_results = distributed.Client._gather_remote
+
+    async def request_late(*arguments: object) -> object:
+        await asyncio.sleep(0.2)
+        return await request_results(*arguments)
+
+    monkeypatch.setattr(dask_cluster, "_POLL_S", 0.1)
+    monkeypatch.setattr(distributed.Client, "_gather_remote", request_late)
+    assert list(map_on_dask(abs, iter([-1, -2]), "", 1)) == [1, 2]
 
 
 def test_a_sweep_refuses_a_worker_with_other_code(
