@@ -207,7 +207,8 @@ def test_another_user_gets_the_digest_of_root() -> None:
     script = f"id; date; ls -lai . /tmp; head -c 8 /dev/urandom | od -x; {HOLDER}"
     with tempfile.TemporaryDirectory() as directory:
         Path(directory).chmod(0o777)
-        environment = {**os.environ, "TMPDIR": directory, "SCRIPT": script}
+        home = tempfile.mkdtemp(dir=directory)  # only root may read it
+        environment = {**os.environ, "TMPDIR": directory, "HOME": home, "SCRIPT": script}
         digests = [
             subprocess.check_output([*user, sys.executable, "-c", ENGINE], cwd=ROOT, env=environment, timeout=120)
             for user in ([], as_nobody)
