@@ -24,7 +24,7 @@ async def server():
 async def client(host):
     await asyncio.sleep(0.1)
     with contextlib.suppress(TimeoutError, ConnectionError, aiomcrcon.RCONConnectionError):
-        async with aiomcrcon.Client(host, 25575, "0") as console:
+        async with asyncio.timeout(30), aiomcrcon.Client(host, 25575, "0") as console:  # its login has no timeout
             for _ in range(10):
                 await asyncio.sleep(random.uniform(0, 0.2))
                 length = random.randrange(4096)  # the protocol allows up to 4,096 bytes
