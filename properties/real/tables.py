@@ -54,7 +54,7 @@ def _finding_row(entry: Entry, finding: Finding, page_directory: Path) -> tuple[
     summary = finding.summary.replace("|", r"\|")
     evidence = _evidence_links(entry, finding, page_directory)
     if finding.fixed_in:
-        evidence.append(f"fixed in `{finding.fixed_in[0]}`")
+        evidence.append(f"passes with `{finding.fixed_in[0]}`")
     status = f"[{finding.status}]({finding.link})" if finding.link else finding.status
     if finding.debatable:
         status += ", debatable"
