@@ -163,7 +163,10 @@ def test_no_process_outlives_a_signal(target: str, number: int, tmp_path: Path) 
     code = f"import signal; signal.signal(2, signal.default_int_handler); {ENGINE}"
     with subprocess.Popen([sys.executable, "-c", code], cwd=ROOT, env=environment, stderr=subprocess.PIPE) as engine:
         try:
-            assert eventually(lambda: processes_with(f"{word}0"))
+            # No deadline: under emulation, the engine can need more than a minute to start.
+            while not processes_with(f"{word}0"):
+                assert engine.poll() is None
+                time.sleep(0.05)
             (tracer_id,) = processes_with(f"{tmp_path}/simharness-")
             os.kill(engine.pid if target == "engine" else tracer_id, number)
             _, report = engine.communicate(timeout=60)
