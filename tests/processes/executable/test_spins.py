@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import sysconfig
 from collections.abc import Callable
 from typing import Any
 
@@ -17,6 +18,12 @@ from tests.processes.running import Ran, S
 pytestmark = [pytest.mark.slow, needs("cc")]
 Peers = Callable[..., dict[str, Any]]
 DELAY_US = 30_000
+python_spin = pytest.mark.xfail(
+    sys.version_info[:2] == (3, 13) and "-D_Py_TIER2" in sysconfig.get_config_var("PY_CORE_CFLAGS"),
+    reason="if Python 3.13 is built with the JIT, even a disabled one, each loop decrements and reads a counter",
+    raises=(EngineAbort, AssertionError),
+    strict=True,
+)
 
 
 @pytest.fixture(scope="module")
@@ -79,6 +86,7 @@ def test_a_snapshot_holds_a_spinning_thread(peers: Peers) -> None:
     assert ran.digest == run(peers("flag", "long")).digest
 
 
+@python_spin
 def test_python_gives_up_its_lock_in_a_spin() -> None:
     code = "import threading\ndone = []\nthreading.Timer(0.03, done.append, [1]).start()\nwhile not done: pass\nprint('done')"
     first, second = (run({"a": python("-c", code)}) for _ in range(2))
@@ -92,6 +100,7 @@ def test_an_endless_spin_is_named(peers: Peers, loop: str, at_s: int) -> None:
     assert (raised.value.rule, raised.value.at_ns // S) == ("program-does-not-wait", at_s)
 
 
+@python_spin
 def test_an_endless_spin_of_python_is_named_with_its_line() -> None:
     with pytest.raises(EngineAbort, match=r"spins forever: .* at <command>:2 in <module>"):
         run({"a": python("-c", "import os\nwhile True: pass")})
@@ -114,6 +123,7 @@ def test_an_endless_loop_during_our_own_imports_is_aborted() -> None:
         run({"a": shell(f"{shadow}; PYTHONPATH=$PWD {sys.executable} -c pass; true", turn_seconds=2)})
 
 
+@python_spin
 def test_a_spin_of_python_is_inspected_at_the_end() -> None:
     code = "import threading, time\nthreading.Thread(target=time.sleep, args=[9]).start()\ntime.sleep(0.1)\nwhile True: pass"
     ran = run({"a": python("-c", code)}, seconds=1)
