@@ -1,5 +1,6 @@
 """A template shares numpy and torch, and each copy gets the random seeds that an import would draw."""
 
+from importlib.metadata import version
 from pathlib import Path
 from textwrap import dedent
 
@@ -45,7 +46,9 @@ def test_each_copy_has_its_own_seed(packages: Path, library: str, draw: str, see
     peers = dict.fromkeys("ab", python("-c", dedent(code)))
     ran = run(peers)
     shared, on_import, in_child, in_parent, seeded = zip(ran.printed("a"), ran.printed("b"), strict=True)
-    assert shared == (f"['{library}']",) * 2
+    # The template knows the harmless uses of numpy 2 only, so each peer imports numpy 1 by itself.
+    is_numpy_1 = library == "numpy.random" and version("numpy").startswith("1.")
+    assert shared == ("[]" if is_numpy_1 else f"['{library}']",) * 2
     assert len({*on_import, *in_parent}) == 4
     assert in_child == in_parent
     assert seeded[0] == seeded[1]
