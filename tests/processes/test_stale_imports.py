@@ -3,6 +3,7 @@
 import shutil
 import sys
 from collections.abc import Iterator
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -108,12 +109,16 @@ def test_a_stale_extension_fails_the_run_even_if_the_error_is_caught() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("variable", "is_stale"), [("NPY_DISABLE_CPU_FEATURES", True), ("DISABLE_CPU_FEATURES", False)]
+    ("variable", "is_contained"), [("NPY_DISABLE_CPU_FEATURES", True), ("DISABLE_CPU_FEATURES", False)]
 )
-def test_c_code_that_contains_a_changed_name_is_stale(variable: str, is_stale: bool) -> None:
-    ran = running.run("app.node:main", args=[f"os.environ['{variable}'] = ''; import numpy"], preload=["numpy"])
+def test_c_code_that_contains_a_changed_name_is_stale(variable: str, is_contained: bool) -> None:
+    code = f"print('numpy' in sys.modules); os.environ['{variable}'] = ''; import numpy"
+    ran = running.run("app.node:main", args=[code], preload=["numpy"])
+    # Each peer imports numpy 1 by itself, so its C code reads the new value.
+    is_shared = not version("numpy").startswith("1.")
+    assert ran.printed()[0] == str(is_shared)
     errors = [failure["error"] for failure in ran.of("a", "ProgramFailed")]
-    assert bool(errors) == is_stale
+    assert bool(errors) == (is_shared and is_contained)
     assert all(f"Give {variable} its final value in `env`" in error for error in errors)
 
 
