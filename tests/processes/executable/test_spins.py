@@ -21,7 +21,7 @@ DELAY_US = 30_000
 python_spin = pytest.mark.xfail(
     sys.version_info[:2] == (3, 13) and "-D_Py_TIER2" in sysconfig.get_config_var("PY_CORE_CFLAGS"),
     reason="if Python 3.13 is built with the JIT, even a disabled one, each loop decrements and reads a counter",
-    raises=(EngineAbort, AssertionError),
+    raises=EngineAbort,
     strict=True,
 )
 
@@ -100,7 +100,7 @@ def test_an_endless_spin_is_named(peers: Peers, loop: str, at_s: int) -> None:
     assert (raised.value.rule, raised.value.at_ns // S) == ("program-does-not-wait", at_s)
 
 
-@python_spin
+@python_spin(raises=AssertionError)  # the run aborts, but with another message
 def test_an_endless_spin_of_python_is_named_with_its_line() -> None:
     with pytest.raises(EngineAbort, match=r"spins forever: .* at <command>:2 in <module>"):
         run({"a": python("-c", "import os\nwhile True: pass")})
