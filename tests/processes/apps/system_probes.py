@@ -180,7 +180,11 @@ def rules_of_groups_and_sessions():
     reading, writing = os.pipe()
     alone = child(lambda: (os.setsid(), os.write(writing, b"."), signal.pause()))
     os.read(reading, 1)
-    first, second, spawned = child(signal.pause), child(signal.pause), os.posix_spawn("/bin/sleep", ["sleep", "9"], {})
+    first, second = child(signal.pause), child(signal.pause)
+    # Linux returns from a spawn just before it marks the child as having run `exec`, so wait for the new program's output.
+    to_pipe = [(os.POSIX_SPAWN_DUP2, writing, 1)]
+    spawned = os.posix_spawn("/bin/sh", ["sh", "-c", "echo; exec /bin/sleep 9"], {}, file_actions=to_pipe)
+    os.read(reading, 1)
     moves = (alone, 0), (spawned, 0), (os.getppid(), 0), (first, alone), (first, second), (first, 0), (second, first)
     results = [outcome(os.setpgid, *move) for move in moves]
     os.killpg(first, SIGTERM), os.kill(alone, SIGKILL)
