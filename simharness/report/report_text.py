@@ -7,6 +7,7 @@ property do not fit the screen, a list of its faults stands in for them.
 
 Truncating the full report would lose the history, which shows the cause. So the brief report gives
 each section an equal share of the screen, and a section that needs less leaves the rest to the others.
+Only the evidence may take more: up to half of the screen.
 """
 
 from collections.abc import Sequence
@@ -78,11 +79,10 @@ def brief_report(failure: Failure, session: Session, history: History | None, *,
             context = [Section(_FAULTS_IN_ORDER, history.faults)]
             if not _calls_rules(failure):
                 steps = []
-        evidence = clipped(evidence, max(share, _MIN_EVIDENCE_SHARE))
         sections = [steps, _faults(failure, history, is_brief=True)]
         if context:  # the screen has no room to list the faults twice
             causes = causes._replace(rows=[row for row in causes.rows if row.style != "fault"])
-        body = evidence + _fit_sections(sections, context, causes, room - height(evidence))
+        body = _fit_sections(evidence, sections, context, causes, room)
     return without_controls("\n".join([*opening, *body, *ending]))
 
 
@@ -98,13 +98,14 @@ def _indented(lines: Sequence[str]) -> list[str]:
 
 
 def _fit_sections(
-    sections: Sequence[Sequence[str]], context: Sequence[Section], history: History, room: int
+    evidence: Sequence[str], sections: Sequence[Sequence[str]], context: Sequence[Section], history: History, room: int
 ) -> list[str]:
     """Clip each section to its share of `room` rows, and fill the remaining rows with the history."""
     heights = [height(section) for section in (*sections, _brief_history(history))]
     heights += [height(section_lines(section, ROWS)) for section in context]
-    share = _largest_share(heights, room)
-    lines = [line for section in sections for line in clipped(section, share)]
+    lines = clipped(evidence, max(_largest_share([height(evidence), *heights], room), _MIN_EVIDENCE_SHARE))
+    share = _largest_share(heights, room - height(lines))
+    lines += [line for section in sections for line in clipped(section, share)]
     for section in context:
         lines += _indented(section_lines(section, share))
     history_room = max(room - height(lines), _MIN_SHARE) - 1  # the title takes one row

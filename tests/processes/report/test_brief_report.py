@@ -46,6 +46,15 @@ def test_the_sections_of_a_cluster_do_not_crowd_out_the_error(failure):
     assert [line for line in evidence if line not in text] == []
 
 
+def test_a_long_error_leaves_room_for_the_sections_of_a_cluster(failure):
+    rows = [HistoryRow(at, 0, "a", f"event {at}", "write") for at in range(3)]
+    history = History(sections=[Section(title, rows) for title in ("faults", "leaders")])
+    evidence = tuple(f"output line {number}." for number in range(100))
+    text = brief_report(replace(failure, evidence=evidence), Session(Options()), history, has_page=True)
+    assert height(text.splitlines()) <= ROWS
+    assert text.count("event 2") == 2
+
+
 def test_faults_are_listed_in_order_if_their_steps_do_not_fit(failure):
     pauses = [sim.fault.PeerPause(at_ns=second * S, peer="a", duration_ns=S // 2) for second in range(2, 10)]
     after_event = sim.fault.After(event="SwimTransition", delay_ns=S)
