@@ -150,9 +150,9 @@ def test_the_disk_and_the_volatile_directories_are_different_devices() -> None:
     """MariaDB never syncs a log that is on the device of `/dev/shm`. Every way to a file must give the same device."""
     script = """
         touch own /dev/shm/file
-        exec 3< own 4< /dev/shm/file
-        echo $(stat -L -c %d . own /dev/fd/3; stat -c %d - <&3)
-        echo $(stat -L -c %d /dev/shm /dev/shm/file /dev/fd/4; stat -c %d - <&4)
+        exec 3< own 4< /dev/shm/file 5< . 6< /dev/shm
+        echo $(stat -L -c %d . own /dev/fd/3; stat -c %d - <&3; stat -c %d /proc/self/fd/5/own)
+        echo $(stat -L -c %d /dev/shm /dev/shm/file /dev/fd/4; stat -c %d - <&4; stat -c %d /proc/self/fd/6/file)
     """
     on_disk, in_memory = (set(line.split()) for line in run({"a": shell(script)}).printed())
     assert len(on_disk) == len(in_memory) == 1

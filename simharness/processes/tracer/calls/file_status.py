@@ -73,7 +73,7 @@ def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: 
         return _stat_host_file(thread, location, address, follows=not no_follow)
     status = real_status(thread, location.real, follows=not no_follow)
     # `locate` has followed all links except those in `/proc`, and the device is that of the file behind the link.
-    follows_proc_link = not no_follow and location.real.startswith("/proc/")
+    follows_proc_link = location.real.startswith("/proc/") and not stat.S_ISLNK(status.st_mode)
     real = os.path.realpath(location.real) if follows_proc_link else location.real
     simulated = _simulated_status(thread, status, real)
     if stat.S_ISLNK(status.st_mode):  # its size is the length of its target
