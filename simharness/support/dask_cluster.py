@@ -19,6 +19,7 @@ import resource
 import threading
 import weakref
 from collections.abc import Callable, Mapping
+from concurrent import futures
 from contextlib import suppress
 from functools import partial
 from multiprocessing.connection import Connection
@@ -158,8 +159,8 @@ class Cluster:
         result = asyncio.run_coroutine_threadsafe(gathering, self._client.loop.asyncio_loop)
         with suppress(KilledWorker):
             while address in self.thread_counts:
-                with suppress(TimeoutError):
-                    return result.result(_POLL_S)
+                if futures.wait([result], _POLL_S).done:
+                    return result.result()
         task.release()  # this ends `gathering`
         raise WorkerEndedError("the worker is lost")
 

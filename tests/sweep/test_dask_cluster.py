@@ -233,6 +233,17 @@ def test_a_result_may_take_longer_than_the_poll_interval(monkeypatch: pytest.Mon
     assert list(map_on_dask(abs, iter([-1, -2]), "", 1)) == [1, 2]
 
 
+def test_a_timeout_inside_dask_is_an_error_of_the_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It must not count as a result that is still to come."""
+
+    async def time_out(*_: object) -> object:
+        raise TimeoutError
+
+    monkeypatch.setattr(distributed.Client, "_gather_remote", time_out)
+    with pytest.raises(OperationalError, match="Dask says TimeoutError"):
+        list(map_on_dask(abs, iter([-1]), "", 1))
+
+
 def test_a_sweep_refuses_a_worker_with_other_code(
     simharness: Terminal, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
