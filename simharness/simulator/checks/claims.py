@@ -67,7 +67,6 @@ def suggests_hang(verdict: Verdict) -> bool:
     if verdict.outcome == "Pass":
         return False
     has_minimum_count = bool(verdict.parameters.get("min"))
-    # Only references to single events contain a colon, as in `events.ndjson:12`.
     cites_event = any(item.event_number is not None for item in verdict.evidence)
     return has_minimum_count or not cites_event or verdict.missed_update is not None
 
