@@ -456,12 +456,12 @@ class World:
             clients: The number of concurrent clients. Defaults to one per member, and at least three.
             seconds: How long new faults may begin. The clients continue until the system has recovered from them.
             timeout_seconds: The limit for one call.
-            recovery_seconds: The limit for the final reads, and for trying each call before the faults.
+            recovery_seconds: The limit for the final reads, and for trying each call before and after the faults.
 
         Raises:
             InputError: If an option or the client class is wrong, or a call does not succeed even without faults.
             AssertionError: If the history violates the workload's claim.
-            ServiceNotReadyError: If a member does not answer the final reads.
+            ServiceNotReadyError: If a member does not answer the final reads, or a call no longer succeeds after the faults.
 
         Example:
             >>> import redis

@@ -159,6 +159,28 @@ def breaking(client_class):
     yield
 
 
+@contextmanager
+def breaking_meanwhile(client_class):
+    with breaking(client_class):
+        yield
+    client_class.is_broken = False
+
+
+@contextmanager
+def breaking_at_the_end(client_class):
+    yield
+    client_class.is_broken = True
+
+
+class HangsOnWrites(Client):
+    is_broken = False
+
+    def write(self, key, value):
+        if self.is_broken:
+            time.sleep(100)
+        super().write(key, value)
+
+
 class BrokenByFaults(Client):
     is_broken = False
 
@@ -287,7 +309,11 @@ OUTCOMES = {
     ),
     "cannot reconnect": lambda world: check(world, client=CannotReconnect, faults=breaking(CannotReconnect), seconds=4),
     "never recovers": lambda world: check(world, faults=outage(world, ends=False)),
-    "refuses all writes": lambda world: check(world, client=ReadsOnly, faults=breaking(ReadsOnly)),
+    "refuses all writes": lambda world: check(
+        world, client=ReadsOnly, faults=breaking_meanwhile(ReadsOnly), seconds=1.2
+    ),
+    "stays read-only": lambda world: check(world, client=ReadsOnly, faults=breaking_at_the_end(ReadsOnly)),
+    "never writes again": lambda world: check(world, client=HangsOnWrites, faults=breaking_at_the_end(HangsOnWrites)),
     "has a bug under faults": lambda world: check(world, client=BrokenByFaults, faults=breaking(BrokenByFaults)),
     "has a bug after its timeout": lambda world: check(
         world, client=BrokenAfterTimeout, faults=breaking(BrokenAfterTimeout), seconds=4

@@ -1,10 +1,12 @@
-"""The four phases of `world.check_workload`.
+"""The five phases of `world.check_workload`.
 
 1. **Warm-up.** Without faults, each call must succeed once, and each member must answer the final reads. So a mistake
    in the client class is reported as such, and is not taken for the effect of a fault.
 2. **Faults.** The clients work concurrently, until the faults have ended and the system has had time to recover.
 3. **Final reads** by each client, which are repeated until its member is up to date.
 4. **Judgement** of the whole history.
+5. **Availability.** Each call must succeed again. A system that has stopped accepting writes would pass every safety check.
+   This phase comes last, because its writes could hide a lost one from the final reads.
 
 Clients work in *rounds* that begin at the same instants for all of them, because operations at independent random
 times would hardly ever overlap.
@@ -14,7 +16,7 @@ import random
 import threading
 import time
 import traceback
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import wait
 from contextlib import AbstractContextManager, suppress
 from functools import partial
@@ -80,7 +82,7 @@ class WorkloadRun:
         Raises:
             ArgumentError: If the warm-up shows a mistake in the client class or the workload.
             AssertionError: If the history violates the workload's claim, or the checker gives up.
-            ServiceNotReadyError: If a member does not recover.
+            ServiceNotReadyError: If a member does not recover, or a call no longer succeeds.
             NothingToJudge: If too few operations have succeeded.
         """
         if not isinstance(faults, AbstractContextManager):
@@ -90,15 +92,18 @@ class WorkloadRun:
         warm_up_count = len(self._recorder.operations)
         self._work_during(faults)
         during_faults = self._recorder.operations[warm_up_count:]
+        tried_calls = {operation.call for operation in during_faults} or set(self._client_class.calls)
         lagging_members = self._read_finally()
-        closing = [connection.close() for connection in self._connections]
-        wait(filter(None, closing), self._settings.timeout_seconds)
+        try:
+            judgement = self._judge()
+            if lagging_members:
+                self._fail_to_recover(lagging_members[0], self._workload.lag_symptom)
+            self._check_availability(tried_calls, since=warm_up_count + len(during_faults))
+        finally:
+            closing = [connection.close() for connection in self._connections]
+            wait(filter(None, closing), self._settings.timeout_seconds)
         raise_first(self._errors)
 
-        judgement = self._judge()
-        if lagging_members:
-            self._fail_to_recover(lagging_members[0], self._workload.lag_symptom)
-        tried_calls = [operation.call for operation in during_faults] or list(self._client_class.calls)
         if missing := [call for call in self._missing_calls(during_faults) if call in tried_calls]:
             reason = self._why_no_success(missing[0], "during the faults and the recovery")
             raise NothingToJudge(f"{reason}. Raise `seconds`, or allow shorter faults")
@@ -284,3 +289,32 @@ class WorkloadRun:
         error = error_class(judgement.note)
         add_mark(error, ErrorMark.WORKLOAD_VERDICT)
         raise error
+
+    # --- the availability ------------------------------------------------------------------------------------------
+
+    def _check_availability(self, calls: Collection[str], since: int) -> None:
+        """Work until each of `calls` has succeeded, counting from the operation with the id `since`.
+
+        One success at any member is enough, because followers may refuse writes.
+        """
+
+        def missing_calls() -> list[str]:
+            return [call for call in self._missing_calls(self._recorder.operations[since:]) if call in calls]
+
+        def work(client: RecordingClient) -> None:
+            for pause in growing_pauses(self._settings.recovery_seconds, first=0.001):
+                if not missing_calls():
+                    return
+                with suppress(NoResultError):
+                    self._workload.step(client)
+                sleep(pause)
+
+        self._join([self._start(work, client) for client in self._clients])
+        # A call that the workload has not made again says nothing about the system.
+        missing = missing_calls()
+        failures = [operation for operation in self._recorder.operations[since:] if operation.call in missing]
+        if failures:
+            note = self._why_no_success(
+                failures[-1].call, f"within {self._settings.recovery_seconds} s after the faults"
+            )
+            self._fail(violation(note, failures[-1]), ServiceNotReadyError)
