@@ -281,7 +281,7 @@ from simharness import SimulationMachine, after_events, meshes, faults, fault
 
 class Silent(SimulationMachine):
     scenarios = meshes(peers=2, config={"targets": []})
-    faults = faults(fault.LossBurst, fault.Restart, after_events("Elected"))
+    faults = faults(fault.LossBurst, fault.Restart, after_events("EchoReceived"))
     assertions = (EventCount(event_kind="EchoReceived", max=0),)
     max_duration_ms, max_steps, max_examples = 1_000, 20, 15
 
@@ -300,7 +300,7 @@ def test_vacuous_properties_fail(tmp_path, workers):
     done = run_pytest(place, "-q", "-n", workers, "--sim-fail-unreached")
     assert "4 failed" in done.stdout
     assert "unsure: every verdict of message_size_bounded(message_kind=Ping) is Inconclusive: " in done.stdout
-    assert "silent: no loss_burst had an effect, no host recorded Elected. Run more examples" in done.stdout
+    assert "silent: no loss_burst had an effect, no host recorded EchoReceived. Run more examples" in done.stdout
 
 
 @pytest.mark.slow

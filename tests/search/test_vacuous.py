@@ -101,6 +101,7 @@ def test_no_false_alarm(attributes):
         ({"assertions": (sim.EventCount(event_kind="Started", peer="b", max=5),)}, "no Started of b occurred"),
         ({"assertions": (sim.checks.EventRate(event_kind="Lost", window_ns=9, max_per_window=1),)}, "no Lost occurred"),
         ({"assertions": (sim.EventCount(event_kind="Lots", max=0),)}, "no host records Lots"),
+        ({"faults": sim.faults(sim.fault.Restart, sim.after_events("Startet"))}, "no host records Startet"),
         ({"assertions": ()}, "there is no assertion"),
         (
             {"assertions": tuple(sim.checks.with_parameters(counted, event=kind) for kind in ("Started", "Lost"))},

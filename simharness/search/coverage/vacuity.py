@@ -196,13 +196,15 @@ def goals_of_templates(declared: Iterable[Declared], facts: Facts) -> Goals:
 
 
 def goals_of_faults(faults: Faults, start: FaultState) -> Goals:
-    """Return whether each kind of fault can apply to a scenario, and whether the peers that they name exist."""
+    """Return whether each kind of fault can apply to a scenario, and whether the peers and events that they name exist."""
     kinds = [kind for kind in suited_to(faults, start).kinds if kind not in ENDS]
     goals = {Goal(GoalKind.FAULT, kind): fault_class(kind).applies_to(start) for kind in kinds}
     names = [name for peer in start.scenario.peers for name in (peer.id, peer.kind)]
     goals |= {Goal(GoalKind.PEER, name): name in names for name in faults.peers}
+    # `goals_of_run` decides the rest after the run.
+    goals |= {Goal(GoalKind.NAME, event_kind): False for event_kind in faults.events or ()}
     if faults.kinds:
-        goals[EFFECT] = False  # `goals_of_run` decides it after the run
+        goals[EFFECT] = False
     return goals
 
 
@@ -214,6 +216,9 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
         faults = scenario_faults(run.records, run.scenario, coverage)
         goals[EFFECT] = _has_effect(faults, counters)
         add_goals(goals, _goals_of_custom_faults(faults, run))
+    for goal in declared:
+        if goal.kind == GoalKind.NAME:
+            goals[goal] = bool(counters.get(f"event:{goal.subject}")) or _may_record(run.scenario, kinds, goal.subject)
     add_goals(goals, coverage.goals)
     for assertion, verdict in zip(run.scenario.assertions, run.verdicts, strict=True):
         decided = _verdict_goal(assertion, run.scenario)
