@@ -19,7 +19,6 @@ import resource
 import threading
 import weakref
 from collections.abc import Callable, Mapping
-from concurrent import futures
 from contextlib import suppress
 from functools import partial
 from multiprocessing.connection import Connection
@@ -159,7 +158,9 @@ class Cluster:
         result = asyncio.run_coroutine_threadsafe(gathering, self._client.loop.asyncio_loop)
         with suppress(KilledWorker):
             while address in self.thread_counts:
-                if futures.wait([result], _POLL_S).done:
+                with suppress(TimeoutError):
+                    result.exception(_POLL_S)  # this only waits, so a `TimeoutError` of Dask is not suppressed
+                if result.done():
                     return result.result()
         task.release()  # this ends `gathering`
         raise WorkerEndedError("the worker is lost")
