@@ -32,7 +32,7 @@ from simharness.systems.swim.assertions import (
 )
 from tests.simulator.checks.literal import Reading
 from tests.simulator.checks.strategies import ASSERTIONS, CAST, LAST_NS, OF_KIND, runs
-from tests.simulator.checks.support import Run, afterwards, cited, live, scenario
+from tests.simulator.checks.support import PEERS, Run, afterwards, cited, live, scenario
 
 END: Final = Termination(reason="duration", at_ns=LAST_NS + 20)
 CUT: Final = Termination(reason="early", at_ns=LAST_NS)
@@ -148,6 +148,8 @@ def spoilers(assertion: Assertion, now_ns: int, peers: tuple[PeerDecl, ...]) -> 
             yield burst
         case RelayQueueDepthBounded():
             yield Run().relay(max(now_ns, assertion.window_start_ns or 0), "RelayEnqueue", 99)
+            # A queue that is above the bound before the window may still be emptied in time.
+            yield Run().relay_kill(now_ns)
         case WorkerAliveThroughout():
             at_ns = max(now_ns, assertion.window_start_ns)
             yield Run().lifecycle(at_ns, "s", "Registering", "Running")
@@ -190,13 +192,22 @@ def joined(prefix: list[Record], tail: Run) -> list[Record]:
 def test_resolves_as_early_as_possible(
     kind: type[Assertion], run: Run, data: st.DataObject, peers: tuple[PeerDecl, ...]
 ) -> None:
-    """After every prefix: while it is open some two futures differ in outcome; once final none changes it."""
     assertion = data.draw(OF_KIND[kind])
     if isinstance(assertion, EventRate) and assertion.event_kind == "CacheStateChange":
         return  # decided at close
     assume(getattr(assertion, "within_ns", 1) > 0)  # (t, t] is empty: there is nothing to resolve
     if isinstance(assertion, PeerDetectedDeadWithin):
         assume(len({peer.kind for peer in peers if "node" not in peer.kind_config}) == 1 or assertion.peer != "s")
+    assert_resolves_as_early_as_possible(assertion, run, peers)
+
+
+def test_a_queue_above_the_bound_before_the_window_is_undecided() -> None:
+    assertion = RelayQueueDepthBounded(relay="R", max_bytes=0, window_start_ns=1, window_end_ns=1)
+    assert_resolves_as_early_as_possible(assertion, Run().relay(0, "RelayEnqueue", 1).relay_kill(2), PEERS)
+
+
+def assert_resolves_as_early_as_possible(assertion: Assertion, run: Run, peers: tuple[PeerDecl, ...]) -> None:
+    """After every prefix: while it is open some two futures differ in outcome; once final none changes it."""
     made = scenario((assertion,), peers)
     evaluator = StreamingEvaluator(made)
     now_ns = 0
