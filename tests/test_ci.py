@@ -224,6 +224,15 @@ def test_a_name_selects_its_parts_which_cover_all_tests(tmp_path: Path) -> None:
     assert core == [*(f"--ignore={path}" for path in folders), *without_executables, "tests/"]
 
 
+@pytest.mark.parametrize(
+    ("script", "job", "installer"), [("nightly", "pythons-3.13", "pip"), ("on_demand", "oldest", "uv")]
+)
+def test_executables_get_the_extra_for_servers(script: str, job: str, installer: str, tmp_path: Path) -> None:
+    """Without it, the tests of real Python servers skip, and the job still passes."""
+    calls = Played(tmp_path, script, f"{job}-executables").of(installer)
+    assert "servers" in calls[-1][-1]
+
+
 def test_a_run_ends_at_the_first_command_that_fails(tmp_path: Path) -> None:
     """Also if it is not the last command of its step."""
     run = Played(tmp_path, "run", wrong="ruff")
