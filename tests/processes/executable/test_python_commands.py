@@ -20,6 +20,12 @@ from tests.processes.executable.support import needs, python, run, shell
 from tests.processes.running import MS, S
 
 pytestmark = pytest.mark.slow
+late_signal = pytest.mark.xfail(
+    sys.version_info >= (3, 14),
+    reason="Python 3.14 handles no signal after a call with keywords, so its system calls are attributed to later code",
+    raises=AssertionError,
+    strict=True,
+)
 
 
 @pytest.fixture
@@ -156,6 +162,7 @@ def test_the_other_imports_of_an_unshared_package_are_shared(framework: Path) ->
     assert use.slow_start.endswith("because large.owner uses the system call getpid on import")
 
 
+@late_signal
 @needs(packages=("pydantic",))
 def test_the_package_with_the_first_schema_of_pydantic_is_shared(framework: Path) -> None:
     write(
@@ -166,6 +173,29 @@ def test_the_package_with_the_first_schema_of_pydantic_is_shared(framework: Path
     code = "import sys; print('models' in sys.modules); import models"
     ran = run({"a": python("-c", code)})
     assert ran.printed("a") == ["True"]
+
+
+@needs(packages=("pydantic",))
+@pytest.mark.parametrize(
+    "next_line",
+    [
+        "",
+        "import rich",
+        "pydantic.TypeAdapter(int)",
+        pytest.param("create({'type': 'int'}, int, '', '', 'TypeAdapter')", marks=late_signal),
+    ],
+)
+def test_harmless_code_does_not_excuse_the_line_before_it(next_line: str, framework: Path) -> None:
+    source = f"""
+        import os, pydantic.types
+        from pydantic.plugin._schema_validator import create_schema_validator as create
+        KEY = os.getrandom(size=8)
+        {next_line}
+    """
+    write(framework / "keys.py", source)
+    command = python("-c", "import keys; print(keys.KEY.hex())")
+    ran = run({"a": command, "b": command})
+    assert ran.printed("a") != ran.printed("b")
 
 
 def test_each_path_to_this_python_starts_warm(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
