@@ -60,6 +60,13 @@ def test_a_loop_on_the_clock_ends_soon() -> None:
     assert 3_000 < int(count) < 7_000
 
 
+def test_no_timeout_expires_in_real_time() -> None:
+    """A timeout that the real kernel ends takes no virtual time. Under load, that also happens to longer ones."""
+    lines = run({"a": python("-S", str(ROOT / "tests/processes/apps/short_timeouts.py"))}).printed()
+    is_early = {call: int(excess_ns) < 0 for call, excess_ns in map(str.split, lines)}
+    assert is_early == {"sigtimedwait": False, "ppoll": False, "pselect": False, "recv": False}
+
+
 def test_a_refused_socket_option_is_shown() -> None:
     """The guest may hide the error, so it is an event."""
     ran = run(
