@@ -214,10 +214,7 @@ class Searchable(ABC):
         Args:
             injected: The kinds of fault that the search or the test injected, or that a service test allows.
         """
-        counters = self.requires
-        if counters is None:
-            trigger_events = self.faults.events or ()
-            counters = tuple(f"event:{event}" for event in trigger_events)
+        counters = self.requires or ()
 
         # The default faults include disk crashes, which cannot affect a system that uses no disk.
         if self.faults.is_default:

@@ -277,11 +277,12 @@ def test_a_machine_that_cannot_be_run_is_refused_where_it_stands(tmp_path, worke
 VACUOUS = """
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.checks.bounds import MessageSizeBounded
-from simharness import SimulationMachine, after_events, meshes, faults, fault
+from simharness import SimulationMachine, meshes, faults, fault
 
 class Silent(SimulationMachine):
     scenarios = meshes(peers=2, config={"targets": []})
-    faults = faults(fault.LossBurst, fault.Restart, after_events("EchoReceived"))
+    faults = faults(fault.LossBurst, fault.Restart)
+    requires = ("event:EchoReceived",)
     assertions = (EventCount(event_kind="EchoReceived", max=0),)
     max_duration_ms, max_steps, max_examples = 1_000, 20, 15
 

@@ -50,6 +50,7 @@ WRITE_ONLY = sim.JsonKind("tests.search.test_vacuous:WRITE_ONLY", WriteOnly)
 READ_ONLY = sim.JsonKind("tests.search.test_vacuous:READ_ONLY", ReadOnly)
 BUSY = sim.JsonKind("tests.search.test_vacuous:BUSY", Busy)
 KIND = sim.JsonKind("tests.search.test_vacuous:KIND", Idle, event_kinds=["Started", "Lost"])
+UNDECLARED = sim.JsonKind("tests.search.test_vacuous:UNDECLARED", Idle)
 NEVER_LOST = sim.EventCount(event_kind="Lost", max=0)
 
 
@@ -86,6 +87,7 @@ def missed(**attributes):
             "max_examples": 20,
         },
         {"faults": sim.faults(sim.fault.PeerKill, peers=["b"])},
+        {"faults": sim.faults(sim.fault.Restart, sim.after_events("Started"))},
     ],
 )
 def test_no_false_alarm(attributes):
@@ -101,7 +103,15 @@ def test_no_false_alarm(attributes):
         ({"assertions": (sim.EventCount(event_kind="Started", peer="b", max=5),)}, "no Started of b occurred"),
         ({"assertions": (sim.checks.EventRate(event_kind="Lost", window_ns=9, max_per_window=1),)}, "no Lost occurred"),
         ({"assertions": (sim.EventCount(event_kind="Lots", max=0),)}, "no host records Lots"),
-        ({"faults": sim.faults(sim.fault.Restart, sim.after_events("Startet"))}, "no host records Startet"),
+        ({"faults": sim.faults(sim.fault.Restart, sim.after_events("Startet"))}, "no Startet occurred"),
+        ({"faults": sim.faults(sim.fault.Restart, sim.after_events("Started", "Lost"))}, "no Lost occurred"),
+        (
+            {
+                "scenarios": sim.meshes(UNDECLARED, peers=2),
+                "faults": sim.faults(sim.fault.Restart, sim.after_events("Startet")),
+            },
+            "no Startet occurred",
+        ),
         ({"assertions": ()}, "there is no assertion"),
         (
             {"assertions": tuple(sim.checks.with_parameters(counted, event=kind) for kind in ("Started", "Lost"))},

@@ -34,6 +34,8 @@ class GoalKind(StrEnum):
     """An event occurs that a service test reads."""
     NAME = auto()
     """An event that must never occur has a name that some host could record, so it is not a typo."""
+    TRIGGER = auto()
+    """An event that is named in `sim.after_events` occurs."""
     PEER = auto()
     """A peer that is named in `sim.faults(peers=...)` exists."""
     FAULT = auto()

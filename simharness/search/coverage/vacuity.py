@@ -59,6 +59,7 @@ _MESSAGES: Final[Mapping[str, str]] = {
     GoalKind.TEMPLATE: "{} gave no assertion in any example. It needs peers of its kind, a quiet phase (`quiet_ms`) or its fault",
     GoalKind.EVENT: "no {} occurred in any example, so its upper bound tested nothing. Use `max = 0` if it must never occur",
     GoalKind.NAME: "no host records {}. Correct the name, or add it to the `event_kinds` of the host kind",
+    GoalKind.TRIGGER: "no {} occurred in any example, so no fault followed it. Correct `sim.after_events`, or run more examples",
     GoalKind.PEER: "faults are limited to {}, which no example has. Correct `peers` of the faults",
     GoalKind.FAULT: (
         "the fault {} cannot apply to any example: no peer accepts it, or it needs more peers, links or relays. "
@@ -202,7 +203,7 @@ def goals_of_faults(faults: Faults, start: FaultState) -> Goals:
     names = [name for peer in start.scenario.peers for name in (peer.id, peer.kind)]
     goals |= {Goal(GoalKind.PEER, name): name in names for name in faults.peers}
     # `goals_of_run` decides the rest after the run.
-    goals |= {Goal(GoalKind.NAME, event_kind): False for event_kind in faults.events or ()}
+    goals |= {Goal(GoalKind.TRIGGER, event_kind): False for event_kind in faults.events or ()}
     if faults.kinds:
         goals[EFFECT] = False
     return goals
@@ -217,8 +218,8 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
         goals[EFFECT] = _has_effect(faults, counters)
         add_goals(goals, _goals_of_custom_faults(faults, run))
     for goal in declared:
-        if goal.kind == GoalKind.NAME:
-            goals[goal] = bool(counters.get(f"event:{goal.subject}")) or _may_record(run.scenario, kinds, goal.subject)
+        if goal.kind == GoalKind.TRIGGER:
+            goals[goal] = bool(counters.get(f"event:{goal.subject}"))
     add_goals(goals, coverage.goals)
     for assertion, verdict in zip(run.scenario.assertions, run.verdicts, strict=True):
         decided = _verdict_goal(assertion, run.scenario)

@@ -27,7 +27,7 @@ class AfterEvents(NamedTuple):
 def after_events(*events: str) -> AfterEvents:
     """Allow only these event kinds to trigger faults. Pass the result to `sim.faults`.
 
-    By default, any event kind may trigger faults, and rare ones are favoured.
+    By default, any event kind may trigger faults, and rare ones are favoured. A search fails if a named event never occurs.
 
     Example:
         >>> class SurvivesCrashAfterWrite(Store):
