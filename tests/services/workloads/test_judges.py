@@ -144,7 +144,12 @@ def test_a_violation_fails_with_its_proof(case):
 
 
 def test_a_lock_whose_grants_all_come_too_late_is_inconclusive():
-    assert judge(Lock(0.5), acquire(True, "a"), release("a")).outcome == "Inconclusive"
+    assert judge(Lock(0.5), acquire(True, "a"), acquire(False, "b"), release("a")).outcome == "Inconclusive"
+
+
+def test_a_lock_needs_a_second_client():
+    assert judge(Lock(), acquire(True, "a"), release("a")).outcome == "Inconclusive"
+    assert judge(Lock(), acquire(True, "a"), acquire(False, "b"), release("a")).outcome == "Pass"
 
 
 @pytest.mark.parametrize(

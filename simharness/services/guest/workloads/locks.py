@@ -24,6 +24,8 @@ _HOLD_SECONDS: Final = (0.01, 0.1, 1, 10)
 """Short holds give many grants. Long ones last through a failover, and show a lease that ends early."""
 _HOLD_WEIGHTS: Final = (4, 3, 2, 1)
 _USED_SHARE_OF_LEASE: Final = 0.9
+_MIN_CLIENTS: Final = 2
+"""A single client cannot test mutual exclusion."""
 
 
 class _Hold(NamedTuple):
@@ -103,6 +105,9 @@ class Lock(Workload):
             if first.grant.result == second.grant.result or (is_earlier and first.grant.result > second.grant.result):
                 note = f"the fencing token does not rise: {first.grant.result} is followed by {second.grant.result}"
                 return violation(note, first.grant, second.grant)
+        if len({operation.client for operation in history}) < _MIN_CLIENTS:
+            note = "only one client has asked for the lock"
+            return Judgement("Inconclusive", note, next_step="Raise `clients`", is_vacuous=True)
         return Judgement("Pass", f"none of {len(certain_holds)} holders overlaps with another")
 
     def _holds(self, history: Sequence[Operation]) -> list[_Hold]:
