@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.processes.report.program_report import program_report
 from simharness.processes.shared.interactions import INTERACTION, Site
 from simharness.search.coverage.goals import EFFECT
 from simharness.search.coverage.vacuity import goals_of_run
@@ -64,6 +65,12 @@ def test_a_failure_names_its_peer_and_its_cause(name: str) -> None:
     assert [verdict.outcome for verdict in run.verdicts] == ["Fail", "Pass"]
     assert first.host == FAILURES[name][0]
     assert FAILURES[name][1] in first.event["error"]
+
+
+def test_the_report_of_a_timeout_names_the_limit() -> None:
+    run = sim.simulate(scenario_of(cases.fails_to_return))
+    lines = program_report((event.host, event.event) for event in run.trace.events)
+    assert any("raise `timeout_seconds` of `sim.system`" in line for line in lines)
 
 
 @pytest.mark.parametrize(("test", "note"), [(cases.skips, "skips: not today"), (cases.rejects, "`assume` rejects")])

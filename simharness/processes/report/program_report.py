@@ -338,6 +338,8 @@ def _error_lines(event: Mapping[str, Any], peer: str | None, *, is_service_test:
         lines.append("(a fault probably caused this error, so it is listed after the others)")
     if "advice" in event:
         lines.append(f"({event['advice']})")
+    if with_advice and event.get("signature") == NO_RETURN:
+        lines.append("(if the test only needs more virtual time, raise `timeout_seconds` of `sim.system`)")
     if with_advice and "tolerate" in event and not is_from_test_function(event):
         value = f'["{event["tolerate"]}"]'
         if peer == TEST_PEER:

@@ -96,9 +96,15 @@ def test_a_mistake_is_refused(message):
 @pytest.mark.parametrize(
     ("name", "error"),
     [
-        ("never recovers", "ServiceNotReadyError: 3 s after the faults, db does not answer the final reads"),
+        (
+            "never recovers",
+            "ServiceNotReadyError: 3 s after the faults, db does not answer the final reads.*`recovery_seconds`",
+        ),
         ("stays read-only", "ServiceNotReadyError: no `write` has succeeded within 3 s after the faults.* read-only"),
-        ("never writes again", "ServiceNotReadyError: no `write` has succeeded within 3 s after the faults"),
+        (
+            "never writes again",
+            "ServiceNotReadyError: no `write` has succeeded within 3 s after the faults.*`recovery_seconds`",
+        ),
         ("has a bug under faults", "^KeyError"),
         ("has a bug after its timeout", "^AssertionError: too late"),
         ("has a bug after its timeout, in a loop", "^AssertionError: too late"),

@@ -49,6 +49,7 @@ _ROUND_NS: Final = 500 * NS_PER_MS
 _ROUNDS_AT_FULL_RATE: Final = 20
 """Later rounds get longer in proportion to the elapsed time, so that a long outage does not cost thousands of operations."""
 _MAX_STEPS_PER_ROUND: Final = 3
+_SLOW_RECOVERY_ADVICE: Final = "If the system only needs longer, raise `recovery_seconds`"
 
 
 class WorkloadRun:
@@ -263,7 +264,7 @@ class WorkloadRun:
         return is_up_to_date
 
     def _fail_to_recover(self, member: str, symptom: str) -> NoReturn:
-        note = f"{self._settings.recovery_seconds} s after the faults, {member} {symptom}"
+        note = f"{self._settings.recovery_seconds} s after the faults, {member} {symptom}. {_SLOW_RECOVERY_ADVICE}"
         at_member = [operation for operation in self._recorder.operations if operation.member == member]
         # An operation without an outcome is the usual cause, such as a lost `release`.
         unanswered = [operation for operation in self._recorder.operations if operation.end is None]
@@ -317,4 +318,4 @@ class WorkloadRun:
             note = self._why_no_success(
                 failures[-1].call, f"within {self._settings.recovery_seconds} s after the faults"
             )
-            self._fail(violation(note, failures[-1]), ServiceNotReadyError)
+            self._fail(violation(f"{note.rstrip('.')}. {_SLOW_RECOVERY_ADVICE}", failures[-1]), ServiceNotReadyError)
