@@ -163,7 +163,7 @@ class SimulationMachine(RuleBasedStateMachine):
     max_pending: ClassVar[int] = EXAMPLE_PENDING
     """The maximum number of queued entries in one example. An example with more fails."""
     requires: ClassVar[tuple[str, ...] | None] = None
-    """Counters that must be non-zero with `--sim-fail-unreached`. None means the named events.
+    """Counters that must be non-zero with `--sim-fail-unreached`.
 
     The counter of a fault is its kind, such as `sim.fault.Restart.kind`.
     If no fault is among them, each named or planned fault is required too.

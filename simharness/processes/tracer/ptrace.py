@@ -420,6 +420,9 @@ class Tracee(_NativeRegisterAccess):
         thread is resumed after giving up, the kernel restarts the original call or runs a signal
         handler.
 
+        A call that starts its timer before it notices the interrupt can still time out in real time.
+        Do not give it a timeout.
+
         The first argument must not change, because on arm64 the tracer cannot restore it for a
         restart.
         """

@@ -197,7 +197,7 @@ def goals_of_templates(declared: Iterable[Declared], facts: Facts) -> Goals:
 
 
 def goals_of_faults(faults: Faults, start: FaultState) -> Goals:
-    """Return whether each kind of fault can apply to a scenario, and whether the peers and events that they name exist."""
+    """Return whether each kind of fault can apply to a scenario, and the goals for the peers and events that they name."""
     kinds = [kind for kind in suited_to(faults, start).kinds if kind not in ENDS]
     goals = {Goal(GoalKind.FAULT, kind): fault_class(kind).applies_to(start) for kind in kinds}
     names = [name for peer in start.scenario.peers for name in (peer.id, peer.kind)]

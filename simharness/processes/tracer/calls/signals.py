@@ -224,12 +224,12 @@ def pause(thread: Thread) -> Blocking:
 
 
 @handles("rt_sigtimedwait")
-def _sigtimedwait(thread: Thread, signals: int, info: int, timeout: int) -> Blocking:
-    timeout_ns = thread.read_time(timeout) if timeout else None
+def _sigtimedwait(thread: Thread, signals: int, info: int, timeout_at: int) -> Blocking:
+    timeout_ns = thread.read_time(timeout_at) if timeout_at else None
     # Unlike `poll`, this call starts its timer even if it is about to give up. That timer could expire in real time,
-    # so the kernel gets no timeout, unless it is zero.
-    kernel_timeout = timeout if timeout_ns == 0 else 0
-    result = yield from thread.block((), thread.deadline_after(timeout_ns), signals, info, kernel_timeout)
+    # so the kernel gets a null pointer, which means no timeout. A timeout of zero starts no timer.
+    kernel_timeout_at = timeout_at if timeout_ns == 0 else 0
+    result = yield from thread.block((), thread.deadline_after(timeout_ns), signals, info, kernel_timeout_at)
     if result is not RESTART and result > 0:
         translate_stored_info(thread, info)
     return result
