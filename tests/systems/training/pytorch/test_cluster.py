@@ -33,3 +33,8 @@ def test_a_correct_job_survives(test) -> None:
 def test_a_bug_is_found(test, words: str) -> None:
     _, failure = search_of(test, examples=100, shrink_seconds=0)
     assert words in failure.headline
+
+
+def test_an_exit_with_an_empty_message_is_a_failure() -> None:
+    _, failure = search_of(clusters.fails_at_the_end, examples=3, shrink_seconds=0)
+    assert "the job does not finish" in failure.headline

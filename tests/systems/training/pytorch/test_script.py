@@ -1,4 +1,4 @@
-"""A rank runs its script as `python` does, which is the oracle. None of this needs torch."""
+"""A rank runs its script as `python` does, which is the oracle."""
 
 import subprocess
 import sys
@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from simharness.systems.training.pytorch.records import Command
+from tests.systems.training.pytorch.running import require
 
 # It defines no function, because a function would keep the globals alive.
 SCRIPT = """
@@ -38,3 +39,35 @@ def test_a_script_sees_what_it_would_under_python(tmp_path: Path, ending: str, *
     assert "to 'frozenset'" in expected_at_exit
     assert "to 'frozenset'" in found_at_exit, "the globals were freed before the exit"
     assert found == expected
+
+
+@pytest.mark.parametrize("code", [None, 0, False, 1, -1, "", "failed", 0.0, []], ids=repr)
+def test_a_rank_finishes_only_if_python_would_exit_with_status_0(tmp_path: Path, code: object) -> None:
+    def run(*arguments: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run([sys.executable, *arguments], cwd=tmp_path, capture_output=True, text=True, check=False)
+
+    tmp_path.joinpath("train.py").write_text(f"import sys; sys.exit({code!r})", encoding="utf-8")
+    command = Command("train.py", is_module=False, arguments=())
+    expected, found = run("train.py"), run("-c", RANK.format(command=command) + "print('finished')")
+    assert (found.returncode, found.stderr) == (expected.returncode, expected.stderr)
+    assert ("finished" in found.stdout) == (expected.returncode == 0)
+
+
+BROKEN_PIPE = """
+import os
+from simharness.systems.training.pytorch.guest.forked_rank import _shut_down
+read_end, write_end = os.pipe()
+os.close(read_end)
+files = [open(os.dup(write_end), "w"), open("log", "w"), open(write_end, "w")]
+for file in files:
+    file.write("data")
+_shut_down()
+os._exit(0)
+"""
+
+
+@pytest.mark.slow
+def test_a_forked_rank_flushes_its_files_although_one_is_a_broken_pipe(tmp_path: Path) -> None:
+    require("torch")
+    subprocess.run([sys.executable, "-c", BROKEN_PIPE], cwd=tmp_path, check=True)
+    assert tmp_path.joinpath("log").read_text(encoding="utf-8") == "data"

@@ -86,8 +86,8 @@ def _print_traceback(error: BaseException) -> None:
 
 
 def _status_of(exit_request: SystemExit) -> int:
-    if exit_request.code is None or isinstance(exit_request.code, int):
-        return exit_request.code or 0
+    if isinstance(exit_request.code, int):
+        return exit_request.code
     sys.stderr.write(f"{exit_request.code}\n")
     return 1
 
@@ -98,7 +98,7 @@ def _shut_down() -> None:
     atexit._run_exitfuncs()
     for value in gc.get_objects():  # without those of the template, which are frozen
         if issubclass(type(value), io.IOBase):
-            with suppress(ValueError):  # it is closed
+            with suppress(ValueError, OSError):  # it is closed or broken, and the others must still be flushed
                 value.flush()
     sys.stdout.flush()
     sys.stderr.flush()

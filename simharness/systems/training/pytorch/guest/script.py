@@ -15,7 +15,19 @@ def run_script(command: Command, project: Path) -> None:
 
     The public functions of `runpy` free the globals at once. That can deadlock: the destructor of a DDP model
     holds the GIL and joins a thread of gloo, which may need the GIL to free its last operation.
+
+    Raises:
+        SystemExit: If the script exits with a failure. As under `python`, any message is one, even an empty one.
     """
+    try:
+        _run_as_main(command, project)
+    except SystemExit as exit_request:
+        status = exit_request.code
+        if not (status is None or (isinstance(status, int) and status == 0)):
+            raise
+
+
+def _run_as_main(command: Command, project: Path) -> None:
     main = sys.modules["__main__"] = ModuleType("__main__")
     vars(main).update(__builtins__=builtins)
     if command.is_module:

@@ -48,10 +48,6 @@ def main() -> None:
 
     Probe(partial(report, protocol.RECORD), before_step, is_frozen=False).install()
     list_files(Moment.START)
-    try:
-        run_script(launch.command, project)
-    except SystemExit as exit_request:
-        if exit_request.code:
-            raise
+    run_script(launch.command, project)
     list_files(Moment.EXIT)
     protocol.emit(protocol.RANK_FINISHED)

@@ -21,6 +21,7 @@ FORGETS = cluster("variants.py forgets_torn_checkpoint", 1, "saved", ranks=1)
 KEEPS_FIRST = cluster("variants.py keeps_first_checkpoint", 1, "saved", ranks=1)
 TRUSTS_EXPORT = cluster("variants.py syncs trusts_export uploads", 1, "saved", ranks=1)
 OUTDATED_EXPORT = cluster("variants.py exports_each_epoch evaluates", 1, "saved", ranks=1)
+FAILS_AT_THE_END = cluster("variants.py fails_without_message", 1, "saved", ranks=1)
 NEVER_RESUMES = cluster("variants.py never_resumes", 1, "saved")
 
 
@@ -72,3 +73,8 @@ def outdated_export(world):
 @sim.test(NEVER_RESUMES.system)
 def never_resumes(world):
     NEVER_RESUMES.check(world)
+
+
+@sim.test(FAILS_AT_THE_END.system)
+def fails_at_the_end(world):
+    FAILS_AT_THE_END.check(world, sim.fault.ProcessExit)

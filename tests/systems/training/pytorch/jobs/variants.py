@@ -198,3 +198,5 @@ if has("uploads"):
     time.sleep(3)
 if is_distributed:
     dist.barrier()
+if has("fails_without_message"):
+    sys.exit("")
