@@ -99,8 +99,17 @@ class ActivityReport(msgspec.Struct, frozen=True, tag=True):
     """When a received frame was sent."""
 
 
+class TickReport(msgspec.Struct, frozen=True, tag=True):
+    """A tick of the subject begins, and the next one is due at `next_ns`."""
+
+    at_ns: int
+    next_ns: int
+
+
 class HaltReport(msgspec.Struct, frozen=True, tag=True):
     """The subject has halted. Its process continues."""
+
+    at_ns: int
 
 
 class FailureReport(msgspec.Struct, frozen=True, tag=True):
@@ -114,15 +123,15 @@ class FailureReport(msgspec.Struct, frozen=True, tag=True):
 class FinalReport(msgspec.Struct, frozen=True, tag=True):
     """The run is over, and this is the last report."""
 
-    late_ns: int
-    """The longest delay of any tick. A busy machine delays ticks."""
     foreign_datagrams: int
     """Number of datagrams that did not belong to this run. They were dropped."""
 
 
 _Command = TypeVar("_Command", SetupCommand, StartCommand)
 
-NodeReport = ReadyReport | EventReport | SnapshotReport | ActivityReport | HaltReport | FailureReport | FinalReport
+NodeReport = (
+    ReadyReport | EventReport | SnapshotReport | ActivityReport | TickReport | HaltReport | FailureReport | FinalReport
+)
 """A message from a process to its coordinator."""
 
 

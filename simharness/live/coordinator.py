@@ -26,10 +26,12 @@ from simharness.live.channel import (
     NodeReport,
     SetupCommand,
     SnapshotReport,
+    TickReport,
 )
 from simharness.live.datagrams import KEY_BYTES
 from simharness.live.node_handle import NodeHandle
 from simharness.live.node_instances import NodeInstances
+from simharness.live.tick_delays import TickDelays
 from simharness.live.traffic import Traffic
 from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.engine.execution import Termination
@@ -71,6 +73,7 @@ class Coordinator:
 
     Args:
         scenario: The scenario to run. It has passed `check_scenario`.
+        kinds: The host kinds with which it was loaded.
         address: The loopback address of every socket.
         tap: Receives every input and every frame of the hosts. Optional.
         watch: Called several times per second with the time since the start.
@@ -79,18 +82,21 @@ class Coordinator:
     def __init__(
         self,
         scenario: Scenario,
+        kinds: KindRegistry,
         address: str,
         tap: Callable[[ActivityReport], object] | None,
         watch: Callable[[int], object],
     ) -> None:
         self._scenario = scenario
+        self._kinds = kinds_of(scenario, kinds)
         self._address = address
         self._tap = tap
         self._watch = watch
 
         self._children: list[NodeHandle] = []
         """Every process that was spawned, for the final cleanup."""
-        self._nodes = NodeInstances(call_at=self._at)
+        self._ticks = TickDelays(scenario, self._kinds)
+        self._nodes = NodeInstances(call_at=self._at, ticks=self._ticks)
         self._start_ns = 0
         """The common start on the monotonic clock, or 0 while the processes boot."""
         self._timers: list[asyncio.TimerHandle] = []
@@ -100,8 +106,6 @@ class Coordinator:
         self._events: list[EventReport] = []
         self._snapshots: list[tuple[str, SnapshotReport]] = []
         self._traffic = Traffic()
-        self.late_ns = 0
-        """The longest delay of a tick, over all processes that lived to the end."""
         self.foreign_datagrams = 0
         """Number of datagrams that did not belong to this run, over all processes that lived to the end."""
 
@@ -161,6 +165,8 @@ class Coordinator:
         self._at(duration_ns, self._nodes.resume_all)
         await self._wait_until(lambda: self._now() >= duration_ns, duration_ns / NS_PER_S + _END_TIMEOUT_S)
         await self._wait_until(self._nodes.have_all_ended, _END_TIMEOUT_S)
+        for peer in self._scenario.peers:
+            self._ticks.note_stop(peer.id, duration_ns)
 
     async def _wait_until(self, reached: Callable[[], bool], timeout_s: float) -> None:
         deadline_ns = time.monotonic_ns() + int(timeout_s * NS_PER_S)
@@ -195,10 +201,11 @@ class Coordinator:
                 self._traffic.add(report)
                 if self._tap is not None:
                     self._tap(report)
+            case TickReport():
+                self._ticks.note_tick(child.subject, report.at_ns, report.next_ns)
             case HaltReport():
-                self._nodes.note_halt(child.subject)
+                self._nodes.note_halt(child.subject, report.at_ns)
             case FinalReport():
-                self.late_ns = max(self.late_ns, report.late_ns)
                 self.foreign_datagrams += report.foreign_datagrams
             case FailureReport(rule=rule, detail=detail, at_ns=at_ns):
                 self._fail(EngineAbort(rule=rule, detail=detail, host_id=child.subject, at_ns=at_ns))
@@ -221,14 +228,18 @@ class Coordinator:
         return not any(self._nodes.is_down(peer.id) for peer in self._scenario.peers)
 
     @property
+    def late_ns(self) -> int:
+        """The longest delay of a tick."""
+        return self._ticks.longest_ns
+
+    @property
     def reached_ns(self) -> int:
         """The time of the latest event."""
         return max((event.at_ns for event in self._events), default=0)
 
-    def messages(self, kinds: KindRegistry, end_ns: int) -> Iterator[Message] | None:
+    def messages(self, end_ns: int) -> Iterator[Message] | None:
         """Return the messages of a run that ended at `end_ns`, or None if there are too many for a bundle."""
-        kinds_by_name = kinds_of(self._scenario, kinds)
-        kind_of_peer = {peer.id: kinds_by_name[peer.kind] for peer in self._scenario.peers}
+        kind_of_peer = {peer.id: self._kinds[peer.kind] for peer in self._scenario.peers}
         return None if self._traffic.is_too_long else self._traffic.messages(self._events, kind_of_peer, end_ns)
 
     def records(self, end_ns: int) -> Iterator[Record]:

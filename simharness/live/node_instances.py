@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from simharness.live.channel import StartCommand
 from simharness.live.node_handle import NodeHandle
+from simharness.live.tick_delays import TickDelays
 from simharness.simulator.scenario.faults.peers import PeerKill, PeerPause, PeerResurrect
 from simharness.simulator.scenario.faults.relays import RelayBoot, RelayKill
 from simharness.simulator.scenario.mutations import Mutation
@@ -48,10 +49,12 @@ class NodeInstances:
 
     Args:
         call_at: `call_at(at_ns, function, *arguments)` schedules a call on the event loop.
+        ticks: Is told when a node starts, is paused, halts or is killed.
     """
 
-    def __init__(self, call_at: Callable[..., None]) -> None:
+    def __init__(self, call_at: Callable[..., None], ticks: TickDelays) -> None:
         self._call_at = call_at
+        self._ticks = ticks
         self._start_ns = 0
         """The common start on the monotonic clock. Set by `start_all`."""
         self._current: dict[str, NodeHandle] = {}
@@ -75,12 +78,14 @@ class NodeInstances:
     def start_all(self, start_ns: int) -> None:
         """Start the first instance of each node, at a time on the monotonic clock."""
         self._start_ns = start_ns
-        for child in self._current.values():
+        for node, child in self._current.items():
+            self._ticks.note_start(node, 0)
             child.start(StartCommand(start_ns=start_ns))
 
-    def note_halt(self, node: str) -> None:
+    def note_halt(self, node: str, at_ns: int) -> None:
         """Record that a node has stopped itself, which allows a later restart."""
         self._halted.add(node)
+        self._ticks.note_stop(node, at_ns)
 
     def is_down(self, node: str) -> bool:
         """Return whether a node was killed and has not been restarted since."""
@@ -98,13 +103,14 @@ class NodeInstances:
             case PeerResurrect(peer=node) | RelayBoot(relay=node) if index in self._standby:
                 self._restart(node, mutation.at_ns, self._standby.pop(index))
             case PeerPause(peer=node, duration_ns=duration_ns):
-                self._pause(node, mutation.at_ns + duration_ns)
+                self._pause(node, mutation.at_ns, mutation.at_ns + duration_ns)
 
     def _kill(self, node: str, at_ns: int) -> None:
         if node not in self._killed_ns:
             self._killed_ns[node] = at_ns
             self._paused_until_ns.pop(node, None)
             self._current[node].kill()
+            self._ticks.note_stop(node, at_ns)  # after `kill`, which reads the last reports
 
     def _restart(self, node: str, at_ns: int, successor: NodeHandle) -> None:
         """Replace a process that is dead or has halted by its successor. A peer that still runs is not restarted."""
@@ -115,13 +121,15 @@ class NodeInstances:
         self._current[node] = successor
         self._halted.discard(node)
         down_since_ns = self._killed_ns.pop(node, at_ns)
+        self._ticks.note_start(node, at_ns)
         successor.start(
             StartCommand(start_ns=self._start_ns, instance_start_ns=at_ns, drop_sent_before_ns=down_since_ns)
         )
 
-    def _pause(self, node: str, until_ns: int) -> None:
+    def _pause(self, node: str, at_ns: int, until_ns: int) -> None:
         if node not in self._killed_ns and until_ns > self._paused_until_ns.get(node, 0):
             self._paused_until_ns[node] = until_ns
+            self._ticks.note_pause(node, at_ns, until_ns)
             self._current[node].signal(signal.SIGSTOP)
             self._call_at(until_ns, self._resume, node, until_ns)
 

@@ -120,8 +120,6 @@ class NodeProcess(ABC):
         self._end_ns = min(killed_ns, setup.scenario.duration_ns)
 
         self._finished = asyncio.Event()
-        self.late_ns = 0
-        """The longest delay of a tick so far."""
         self._foreign_datagrams = 0
         # Set by `run`.
         self._socket: UdpSocket
@@ -264,7 +262,7 @@ class NodeProcess(ABC):
             self.advance(self._end_ns)  # record the effects of the remaining mutations
         if not self._will_be_killed:
             self._send_last_reports()
-            self.report(FinalReport(self.late_ns, self._foreign_datagrams))
+            self.report(FinalReport(self._foreign_datagrams))
             self._finished.set()
 
     def _on_exception(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

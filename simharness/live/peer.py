@@ -18,9 +18,18 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from simharness.live.channel import ActivityKind, ActivityReport, HaltReport, SetupCommand, SnapshotReport, StartCommand
+from simharness.live.channel import (
+    ActivityKind,
+    ActivityReport,
+    HaltReport,
+    SetupCommand,
+    SnapshotReport,
+    StartCommand,
+    TickReport,
+)
 from simharness.live.datagrams import Envelope, frame, unframe
 from simharness.live.node_process import NodeProcess
+from simharness.live.tick_delays import first_tick_ns
 from simharness.simulator.disk.real import RealDisk
 from simharness.simulator.engine.records import (
     HOST_HALTED,
@@ -48,7 +57,7 @@ from simharness.simulator.hosts.kind import Kind, describe_invalid_host
 from simharness.simulator.network.results import Arrive, DropReason
 from simharness.simulator.rng.streams import Root
 from simharness.simulator.scenario.faults.network import Partition
-from simharness.simulator.scenario.faults.peers import PeerPause, PeerSlow
+from simharness.simulator.scenario.faults.peers import PeerSlow
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.support.errors import EngineAbort
@@ -60,12 +69,6 @@ def peer_declaration(setup: SetupCommand) -> PeerDecl:
     """Return the declaration of the peer that this process runs."""
     (decl,) = [peer for peer in setup.scenario.peers if peer.id == setup.subject]
     return decl
-
-
-def lateness_ns(due_ns: int, now_ns: int, pauses: Sequence[tuple[int, int]]) -> int:
-    """Return how late a tick was. A delay by one of the `(start, end)` pauses does not count."""
-    ends = [end_ns for start_ns, end_ns in pauses if start_ns <= now_ns and due_ns < end_ns]
-    return max(0, now_ns - max([due_ns, *ends]))
 
 
 class PeerProcess(NodeProcess):
@@ -80,7 +83,7 @@ class PeerProcess(NodeProcess):
         self._first_tick_ns = 0
         if kind.ticks:
             self._period_ns = setup.scenario.tick_period_ns(decl)
-            self._first_tick_ns = root.host(self.id, "tick_offset").u64() % self._period_ns  # as in the simulator
+            self._first_tick_ns = first_tick_ns(setup.scenario, decl, start_command.instance_start_ns)
         self._tag = kind.kind_tag
         self._codec = kind.codec
         self._kind_records_halt = kind.records_halt
@@ -108,8 +111,6 @@ class PeerProcess(NodeProcess):
         self._recv_halted = False
         """Whether it returned `Halt` from `recv`, which also stops all deliveries."""
         self._partitions = [item for item in setup.scenario.mutations if isinstance(item, Partition)]
-        pauses = [item for item in self._timeline if isinstance(item, PeerPause) and item.peer == self.id]
-        self._pauses = [(item.at_ns, item.at_ns + item.duration_ns) for item in pauses]
         self._slowdowns = [item for item in self._timeline if isinstance(item, PeerSlow) and item.peer == self.id]
         self._notified_x100 = _NORMAL_SPEED_X100
         """The slowdown factor that the host was last told, in percent."""
@@ -124,9 +125,7 @@ class PeerProcess(NodeProcess):
         if hasattr(self._host, "start"):
             self.at(instance_start_ns, self._start_host, instance_start_ns)
         if self._period_ns:
-            is_restart = instance_start_ns > 0
-            first_ns = instance_start_ns + self._period_ns if is_restart else self._first_tick_ns
-            self.at(first_ns, self._tick, first_ns)
+            self.at(self._first_tick_ns, self._tick, self._first_tick_ns)
         for slowdown in self._slowdowns:
             for at_ns in (slowdown.at_ns, slowdown.at_ns + slowdown.duration_ns):
                 self.at(at_ns, self._notify_slowdown, max(at_ns, instance_start_ns))
@@ -145,11 +144,11 @@ class PeerProcess(NodeProcess):
         now_ns = self.time_at_least(due_ns)
         if self.ended(now_ns) or self._halted:
             return
-        self.late_ns = max(self.late_ns, lateness_ns(due_ns, now_ns, self._pauses))
-        self._report_activity(now_ns, "tick")
-        self.perform(self._host.tick(now_ns), now_ns, in_recv=False)
         missed_ticks = (now_ns - due_ns) // self._period_ns
         next_ns = due_ns + (missed_ticks + 1) * self._period_ns
+        self.report(TickReport(now_ns, next_ns))  # before the host can halt
+        self._report_activity(now_ns, "tick")
+        self.perform(self._host.tick(now_ns), now_ns, in_recv=False)
         self.at(next_ns, self._tick, next_ns)
 
     def deliver(self, message: HostMessage, now_ns: int) -> None:
@@ -230,7 +229,8 @@ class PeerProcess(NodeProcess):
                     self._halted = True
                     if in_recv:
                         self._recv_halted = True
-                    self.report(HaltReport())
+                    # Not `now_ns`: the call that halts may have been stalled.
+                    self.report(HaltReport(min(self.now(), self._end_ns)))
 
     def record_host_event(self, event: dict[str, Any], now_ns: int) -> None:
         """Record an event of the host."""

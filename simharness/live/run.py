@@ -49,7 +49,7 @@ class LiveResult(msgspec.Struct, frozen=True, kw_only=True):
     bundle_digest: str
     """SHA-256 over events, snapshots and verdicts."""
     late_ns: int
-    """The longest delay of a tick in a process that lived to the end, not counting the scenario's pauses."""
+    """The longest delay of a tick, even of one that never came, not counting the scenario's pauses."""
     tick_period_ns: int
     """The shortest non-zero tick period of any peer; 0 if there is none."""
     foreign_datagrams: int
@@ -94,7 +94,7 @@ def run_live(
     """
     check_run(loaded, out, address)
     scenario = loaded.scenario
-    coordinator = Coordinator(scenario, address, tap, watch)
+    coordinator = Coordinator(scenario, Kinds(), address, tap, watch)
     try:
         termination = asyncio.run(coordinator.run())
     except (EngineAbort, KeyboardInterrupt) as error:
@@ -136,7 +136,7 @@ def _write_bundle(loaded: Loaded, coordinator: Coordinator, out: Path, terminati
     with BundleWriter(out, scenario_toml=emit(loaded.scenario), facts=_facts(loaded)) as writer:
         for record in coordinator.records(termination.at_ns):
             writer.write_record(record)
-        messages = coordinator.messages(Kinds(), termination.at_ns)
+        messages = coordinator.messages(termination.at_ns)
         ids = [peer.id for peer in loaded.scenario.peers]
         writer.messages = lambda: None if messages is None else message_lines(messages, ids)
         writer.finish(

@@ -3,6 +3,8 @@
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from simharness.live.channel import ActivityReport
 from simharness.live.run import LiveResult, run_live
 from simharness.simulator.bundle.reader import Bundle
@@ -105,6 +107,11 @@ class Run:
             if result.on_time:
                 break
         return seen, result
+
+    def skip_if_late(self) -> None:
+        """Skip the rest of a test that needs a process to act within a few ticks, unless this machine kept time."""
+        if not self.result.on_time:
+            pytest.skip(f"a tick came {self.result.late_ns // MS} ms late: this machine is too busy")
 
     @property
     def scenario(self) -> Scenario:

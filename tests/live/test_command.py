@@ -11,7 +11,6 @@ import msgspec
 import pytest
 
 from simharness.live import live_command
-from simharness.live.peer import lateness_ns
 from simharness.live.run import LiveResult, run_live
 from tests.cli.support import Terminal, command, environment
 from tests.cli.test_json import documented, shape
@@ -73,22 +72,6 @@ def test_a_run_that_is_not_believed_passes_nothing(
     assert f"latest tick  {late_ns // MS} ms late, of a period of 25 ms" in lines
     said = simharness("live", "breaks.toml", "--json")
     assert (said.code, said.json["on_time"], said.json["tick_period_ns"]) == (codes[1], codes[0] == 0, 25 * MS)
-
-
-def test_a_declared_pause_makes_no_tick_late() -> None:
-    """What falls due in a pause, or just before one that holds it up, can come when the pause ends, and is late from then on."""
-    pauses = [(100, 200), (190, 300)]
-    due_now_late = {
-        (50, 60): 10,
-        (50, 99): 49,
-        (99, 310): 10,
-        (150, 301): 1,
-        (150, 160): 0,
-        (250, 300): 0,
-        (300, 305): 5,
-    }
-    assert {(due, now): lateness_ns(due, now, pauses) for due, now in due_now_late} == due_now_late
-    assert lateness_ns(50, 60, []) == 10
 
 
 def test_bad_input_is_2(simharness: Terminal) -> None:

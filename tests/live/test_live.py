@@ -89,13 +89,14 @@ def test_a_kill_is_a_death(run: Run) -> None:
     """A killed process does nothing until its successor begins, starting anew; the others notice, then forgive."""
     own = [line.virtual_time_ns for line in run.bundle.events() if line.host_id == "c" and line.kind_tag == "swim"]
     assert [at_ns for at_ns in own if KILLED_MS * MS <= at_ns < BACK_MS * MS] == []
-    assert any(at_ns < KILLED_MS * MS for at_ns in own)
     assert any(at_ns >= BACK_MS * MS for at_ns in own)
     dead = [at_ns for at_ns, event in run.events("SwimTransition") if event["peer"] == "c" and event["to"] == "Dead"]
     assert dead
     assert min(dead) > KILLED_MS * MS
     lost = [event for _, event in run.events("DropOnDelivery", "c")]
     assert {event["reason"] for event in lost} == {"host_killed"}
+    run.skip_if_late()
+    assert any(at_ns < KILLED_MS * MS for at_ns in own)
 
 
 def test_a_partition_drops(run: Run) -> None:
@@ -117,6 +118,7 @@ def test_a_partition_drops(run: Run) -> None:
 
 def test_a_pause_freezes(run: Run) -> None:
     """A frozen process is silent but for the moment that the signal takes."""
+    run.skip_if_late()
     own = [line.virtual_time_ns for line in run.bundle.events() if line.host_id == "b" and line.kind_tag == "swim"]
     assert [at_ns for at_ns in own if 3_950 * MS < at_ns < 4_090 * MS] == []
     assert any(at_ns > 4_100 * MS for at_ns in own)

@@ -19,6 +19,7 @@ from simharness.live.channel import (
     SetupCommand,
     SnapshotReport,
     StartCommand,
+    TickReport,
     encode_message,
     read_command,
 )
@@ -31,8 +32,9 @@ PLACE = st.integers(0, 2**16 - 1)
 TEXT = st.text(max_size=8)
 REPORTS: list[NodeReport] = [
     ReadyReport(),
-    HaltReport(),
-    FinalReport(2**63, 2),
+    TickReport(1, 2**63),
+    HaltReport(2**63),
+    FinalReport(2),
     EventReport(2**63, None, "engine", {"kind": "K", "n": 2**64 - 1, "peer": None, "name": "\u2713"}),
     EventReport(0, "a", "swim", {}),
     SnapshotReport(1, "swim", b"{}"),
