@@ -12,6 +12,8 @@ import shutil
 import signal
 import socket
 import sys
+from collections.abc import Callable
+from functools import partial
 from ipaddress import ip_address
 
 from simharness.live.channel import ReadyReport, SetupCommand, StartCommand, encode_message, read_command, write_all
@@ -36,10 +38,11 @@ def main() -> None:
         setup = read_command(sys.stdin.buffer, SetupCommand)
         disks = setup.disks
         assert ip_address(setup.address).is_loopback, setup.address
+        build = _import_node_class(setup)  # now, because an import after the start would delay the first tick
         write_all(out_fd, encode_message(ReadyReport()))
         start_command = read_command(sys.stdin.buffer, StartCommand)
         try:
-            _run_node(setup, start_command, out_fd)
+            _run_node(build(setup, start_command, out_fd), setup)
         except BrokenPipeError:
             raise  # the coordinator is gone, so the error cannot be reported
         except Exception as error:  # noqa: BLE001  # the coordinator reports every error
@@ -51,23 +54,23 @@ def main() -> None:
     os._exit(0)  # exit now, even if workers, timers or sockets are still open
 
 
-def _run_node(setup: SetupCommand, start_command: StartCommand, out_fd: int) -> None:
+def _run_node(node: NodeProcess, setup: SetupCommand) -> None:
     # The default selector waits in whole milliseconds. This one waits in microseconds, and it is fast enough for a few open files.
     loop = asyncio.SelectorEventLoop(selectors.SelectSelector())
     bound = socket.socket(fileno=setup.socket_fd)
     bound.settimeout(0)
     loop.add_reader(_IN_FD, _on_end_of_input, setup.disks)
-    loop.run_until_complete(_build(setup, start_command, out_fd).run(bound))
+    loop.run_until_complete(node.run(bound))
 
 
-def _build(setup: SetupCommand, start_command: StartCommand, out_fd: int) -> NodeProcess:
+def _import_node_class(setup: SetupCommand) -> Callable[[SetupCommand, StartCommand, int], NodeProcess]:
     if any(relay.id == setup.subject for relay in setup.scenario.relays):
-        return RelayProcess(setup, start_command, out_fd)
+        return RelayProcess
     kind = Kinds().get(peer_declaration(setup).kind)
     assert kind is not None, "the coordinator has checked the kinds"
     assert kind.live_process is not None, "the coordinator has checked that it runs live"
     peer: type[PeerProcess] = load_reference(kind.live_process) if kind.live_process else PeerProcess
-    return peer(setup, start_command, out_fd, kind)
+    return partial(peer, kind=kind)
 
 
 def _on_end_of_input(disks: str) -> None:
