@@ -15,9 +15,10 @@ from simharness.live.run import LiveResult, run_live
 from tests.cli.support import Terminal, command, environment
 from tests.cli.test_json import documented, shape
 from tests.documents import block, pattern, typed
-from tests.live.support import MESH, MS, head, swim
+from tests.live.support import MESH, MS, head, mutation, swim
 
-COUNT = '[[assertions]]\nkind = "event_count"\nevent_kind = "MessageSent"\n'
+# A mutation is recorded on any machine. On a busy one, the peers of a short run may send nothing.
+COUNT = mutation("heal", 100) + '[[assertions]]\nkind = "event_count"\nevent_kind = "Mutation"\n'
 
 
 def timed(late_ns: int) -> Callable[..., LiveResult]:
@@ -33,7 +34,7 @@ def simharness(
     monkeypatch.chdir(tmp_path)
     terminal = Terminal(tmp_path, capsys)
     monkeypatch.setattr(live_command, "run_live", timed(0))
-    for name, bound in (("holds.toml", "min = 1\n"), ("breaks.toml", "max = 1\n")):
+    for name, bound in (("holds.toml", "min = 1\n"), ("breaks.toml", "max = 0\n")):
         text = "".join((head(500), *map(swim, "ab"), MESH, COUNT, bound))
         tmp_path.joinpath(name).write_text(text, encoding="utf-8")
     return terminal
