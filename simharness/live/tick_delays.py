@@ -26,7 +26,8 @@ def first_tick_ns(scenario: Scenario, peer: PeerDecl, instance_start_ns: int) ->
 
 def lateness_ns(due_ns: int, now_ns: int, pauses: Iterable[tuple[int, int]]) -> int:
     """Return the time from `due_ns` to `now_ns` that lies outside the `(start, end)` pauses, which may overlap."""
-    late_ns, reached_ns = 0, due_ns
+    late_ns = 0
+    reached_ns = due_ns
     for start_ns, end_ns in sorted(pauses):
         late_ns += max(0, min(start_ns, now_ns) - reached_ns)
         reached_ns = max(reached_ns, end_ns)

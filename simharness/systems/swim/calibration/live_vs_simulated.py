@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from simharness.live.run import check_scenario, run_live
+from simharness.live.tick_delays import first_tick_ns
 from simharness.simulator.bundle.files import structured_io
 from simharness.simulator.bundle.manifest import check_bundle_output
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.overrides import bugs_switched_on
-from simharness.simulator.rng.streams import Root
 from simharness.simulator.run import run_to_bundle
 from simharness.simulator.scenario.links import LinkOverrides
 from simharness.simulator.scenario.scenario import Scenario
@@ -161,15 +161,14 @@ def wake_ns(runs: "Mapping[int, Path]", scenario: Scenario) -> int:
     periods = {peer.id: scenario.tick_period_ns(peer) for peer in scenario.peers}
     lateness_ns: list[float] = []
     for seed, directory in runs.items():
-        # Repeat the random draw that chose each peer's first tick.
-        root = Root(seed)
-        first_tick_ns = {peer: root.host(peer, "tick_offset").u64() % period for peer, period in periods.items()}
+        seeded = msgspec.structs.replace(scenario, seed=seed)
+        first_ns = {peer.id: first_tick_ns(seeded, peer, 0) for peer in scenario.peers}
         for line in Bundle(directory).events():
             host = line.host_id
             if host is None or host not in periods:
                 continue
             if line.event.get("kind") == "SwimProbeSent" and line.event["probe_kind"] == "direct":
-                lateness_ns.append((line.virtual_time_ns - first_tick_ns[host]) % periods[host])
+                lateness_ns.append((line.virtual_time_ns - first_ns[host]) % periods[host])
     return int(median(lateness_ns)) if lateness_ns else 0
 
 
