@@ -13,14 +13,27 @@ SECOND = 1000 * MILLISECOND
 
 
 class Link:
-    """Carries the packets of two or more stacks; `percent` values are chances of each packet."""
+    """Carries the packets of two or more stacks; `percent` values are chances of each packet.
 
-    def __init__(self, *peers: str, seed: int = 0, loss: int = 0, reordering: int = 0, duplication: int = 0) -> None:
+    With `max_silence_ns`, no packet is lost while some peer has received nothing for that long.
+    """
+
+    def __init__(
+        self,
+        *peers: str,
+        seed: int = 0,
+        loss: int = 0,
+        reordering: int = 0,
+        duplication: int = 0,
+        max_silence_ns: int | None = None,
+    ) -> None:
         self.peers = peers
         self.stacks = {peer: Stack(peer, peers) for peer in peers}
         self.loss, self.reordering, self.duplication = loss, reordering, duplication
         self.now_ns = 0
         self.carried = 0
+        self._max_silence_ns = max_silence_ns
+        self._last_received_ns = dict.fromkeys(peers, 0)
         self._random = Random(seed)  # noqa: S311 - test data
         self._flying: list[tuple[int, int, str, str, bytes]] = []
 
@@ -35,7 +48,7 @@ class Link:
                 for _ in range(1 + self._happens(self.duplication)):
                     self.carried += 1
                     delay = 10 * MILLISECOND + self._happens(self.reordering) * self._random.randrange(50 * MILLISECOND)
-                    if not self._happens(self.loss):
+                    if not self._happens(self.loss) or self._is_silent_for_too_long():
                         heapq.heappush(self._flying, (self.now_ns + delay, self.carried, target, peer, packet))
 
     def step(self) -> bool:
@@ -49,6 +62,7 @@ class Link:
         while self._flying and self._flying[0][0] <= self.now_ns:
             _, _, target, source, packet = heapq.heappop(self._flying)
             self.stacks[target].receive(source, packet, self.now_ns)
+            self._last_received_ns[target] = self.now_ns
         for stack in self.stacks.values():
             stack.advance(self.now_ns)
         self._check_timers()
@@ -81,6 +95,10 @@ class Link:
         stack = self.stacks[client]
         local = stack.tcp_ports.bind(Endpoint(ANY, 0), shared=False).local
         return stack.connect(local, Endpoint(stack.names.address_of[server], port))
+
+    def _is_silent_for_too_long(self) -> bool:
+        silence_ns = self.now_ns - min(self._last_received_ns.values())
+        return self._max_silence_ns is not None and silence_ns >= self._max_silence_ns
 
     def _happens(self, percent: int) -> bool:
         return self._random.randrange(100) < percent

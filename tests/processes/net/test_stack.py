@@ -16,6 +16,12 @@ from tests.processes.net.links import MILLISECOND, SECOND, Link, Sender, drain
 
 PERCENT = st.integers(0, 30)
 
+MAX_SILENCE_NS = 30 * SECOND
+"""TCP rightly gives up if all its retries are lost. At 30 % loss, that ends one handshake in a hundred.
+
+The last retry of a handshake follows 32 s of silence, and that of data follows 120 s. This limit lets both through.
+"""
+
 
 def exchange(link: Link, there: bytes, back: bytes, options: TcpOptions | None = None) -> tuple[bytes, bytes]:
     """Send one text each way over one connection, both at once; return what arrived."""
@@ -67,12 +73,19 @@ def test_three_megabytes_arrive_over_a_bad_link() -> None:
 def test_each_byte_arrives_in_its_place(
     seed: int, loss: int, reordering: int, duplication: int, there: int, back: int, options: TcpOptions
 ) -> None:
-    """Both directions of a connection, whatever the link does and the options say."""
+    """Both directions of a connection, whatever the options say, over any link that delivers a retry in time."""
     texts = Random(seed).randbytes(there), Random(seed + 1).randbytes(back)  # noqa: S311 - test data
-    assert (
-        exchange(Link("a", "b", seed=seed, loss=loss, reordering=reordering, duplication=duplication), *texts, options)
-        == texts
+    link = Link(
+        "a", "b", seed=seed, loss=loss, reordering=reordering, duplication=duplication, max_silence_ns=MAX_SILENCE_NS
     )
+    assert exchange(link, *texts, options) == texts
+
+
+@pytest.mark.parametrize(("seed", "loss", "duplication"), [(34748, 25, 14), (0, 100, 0)])
+def test_a_late_retry_saves_the_connection(seed: int, loss: int, duplication: int) -> None:
+    """Without the limit on silence, both links lose a packet in every round of the handshake."""
+    link = Link("a", "b", seed=seed, loss=loss, duplication=duplication, max_silence_ns=MAX_SILENCE_NS)
+    assert exchange(link, bytes(5_000), b"back") == (bytes(5_000), b"back")
 
 
 @pytest.mark.parametrize("seed", range(5))
