@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from copyreg import __newobj__  # type: ignore[attr-defined]  # missing from the type stubs
 from typing import Any, NamedTuple
 
-from simharness.support.safe_repr import printable
+from simharness.support.safe_repr import printable, shown
 
 
 class SimharnessError(Exception):
@@ -77,6 +77,13 @@ class ArgumentError(InputError):
 
     def __init__(self, where: str, rule: str) -> None:
         super().__init__(file=None, field=where, rule=rule)
+
+
+class ArgumentTypeError(ArgumentError, TypeError):
+    """Python code gave a value that the annotation of its parameter excludes."""
+
+    def __init__(self, where: str, expected: str, value: object) -> None:
+        super().__init__(where, f"must be {expected}, not {shown(value)}")
 
 
 class UsageError(InputError):

@@ -5,7 +5,7 @@ that spec. Unlike `msgspec.convert`, `read` reports every mistake and suggests f
 Rules that relate several fields are in `build.py`.
 
 A new fault or assertion usually needs no change here. The range of an integer field follows from the
-field's name (see `_bounds`), and is 0 to 2**64-1 by default.
+field's name (see `bounds_of`), and is 0 to 2**64-1 by default.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -25,7 +25,7 @@ from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl
 from simharness.simulator.scenario.triggers import Site
 from simharness.simulator.scenario_files.error_text import key_shown, type_word, unknown
 from simharness.support.canonical_json import unwritable
-from simharness.support.units import PPM, U64_MAX
+from simharness.support.units import U64_MAX, bounds_of
 
 Complain = Callable[[str, str], None]
 """A function that reports a mistake: it takes a field, relative to the current table, and the rule that it breaks."""
@@ -37,20 +37,6 @@ Validator = Callable[[Any], _Mistakes | None]
 The suffix locates the mistake inside the value, as in `[2].from`. It is empty for the value itself.
 """
 
-_POSITIVE_FIELDS: Final = (
-    "bandwidth_bps",
-    "ingress_capacity_bps",
-    "egress_capacity_bps_per_link",
-    "period_ns",
-    "tick_period_ns_override",
-    "window_ns",
-    "min_steps",
-    "nth",
-    "replicas",
-)
-_INT32_FIELDS: Final = ("status_code", "signal")
-_CLOCK_BOUNDS: Final = {"offset_ns": (-(2**63), 2**63 - 1), "drift_ppm": (1 - PPM, PPM)}
-"""The limits for wrong clocks: a clock never stops, and runs at most twice as fast."""
 _TOML_NAMES: Final = {"source": "from", "target": "to"}
 _ALIASES: Final = {"queue_discipline": {"Fifo": "fifo"}}
 """Alternative spellings of values, by field. The specification uses both of these (§5A.2)."""
@@ -87,18 +73,6 @@ def integer(low: int, high: int) -> Validator:
         return None if low <= value <= high else errors
 
     return check
-
-
-def _bounds(name: str) -> tuple[int, int]:
-    if name in _CLOCK_BOUNDS:
-        return _CLOCK_BOUNDS[name]
-    if name.endswith("_ppm"):
-        return 0, PPM
-    if name in _INT32_FIELDS:
-        return -(2**31), 2**31 - 1
-    if name in _POSITIVE_FIELDS:
-        return 1, U64_MAX
-    return 0, U64_MAX
 
 
 def of_type(kind: type) -> Validator:
@@ -184,7 +158,7 @@ def _field_for(name: str, annotation: Any) -> Field:  # noqa: C901  # one case f
     if annotation is Any:
         return Field(name, _json_value, to_toml_value)
     if annotation is int:
-        return Field(name, integer(*_bounds(name)))
+        return Field(name, integer(*bounds_of(name)))
     if annotation is str:
         return Field(name, _non_empty_string if name == "name" else _string)
     if annotation is bool:
@@ -202,7 +176,7 @@ def _field_for(name: str, annotation: Any) -> Field:  # noqa: C901  # one case f
         case origin, (item, _) if origin is tuple and item is str:
             return Field(name, array(_string), tuple)
         case origin, (item, _) if origin is tuple and item is int:
-            return Field(name, array(integer(*_bounds(name))), tuple)
+            return Field(name, array(integer(*bounds_of(name))), tuple)
         case origin, (item, _) if origin is tuple and item is LinkRef:
             return Field(name, array(_nested_table(LinkRef)), _link_refs)
     raise TypeError(f"no TOML form for {name}: {annotation}")
