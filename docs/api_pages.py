@@ -72,7 +72,8 @@ def _format_type(annotation: ast.expr, module: str) -> str:
     is_quoted = isinstance(annotation, ast.Constant) and isinstance(annotation.value, str)
     text = annotation.value if is_quoted else ast.unparse(annotation)
     text = re.sub(r"^ClassVar\[(.*)\]$", r"\1", text)
-    text = text.replace("st.", "")
+    text = text.replace("st.", "").replace("PositiveInt", "int")
+    text = re.sub(r"Annotated\[(\w+), [^]]*\]", r"\1", text)
     return re.sub(r"\w+", expand_alias, text)
 
 

@@ -18,6 +18,7 @@ from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.links import LinkPolicy, Occupancy
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.simulator.scenario_files.kind_config import resolve_config
+from simharness.support.checked import checked
 from simharness.support.errors import ArgumentError, Problem, ScenarioError
 from simharness.support.safe_repr import shown
 from simharness.support.units import NS_PER_MS
@@ -45,6 +46,7 @@ SOME_REORDERING: Final = ints(0, 200_000, step=50_000)
 """The default probability that a message is overtaken by the next message, in parts per million."""
 
 
+@checked
 @st.composite
 def links(
     draw: st.DrawFn,

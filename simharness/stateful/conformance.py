@@ -40,6 +40,7 @@ from simharness.simulator.scenario.faults.peers import PeerSlow
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.simulator.scenario_files.kind_config import resolve_config
 from simharness.support import canonical_json
+from simharness.support.checked import check_attributes
 
 HostInput = tuple[int, HostMessage | None]
 """One call of a host: the nanoseconds since the previous call, and a message, or None for a tick."""
@@ -77,6 +78,7 @@ class HostKindConformance:
 
     def __init_subclass__(cls) -> None:
         """Give the subclass its own copy of each law, because Hypothesis stores examples per function."""
+        check_attributes(cls, HostKindConformance)
         for name in [name for name in dir(HostKindConformance) if name.startswith("law_")]:
             law = getattr(HostKindConformance, name)
             test = FunctionType(law.__code__, law.__globals__, name.replace("law_", "test_", 1))

@@ -17,6 +17,7 @@ from simharness.search.scenario_parts import declare_peers, links, use_kind
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.scenario.links import LinkPolicy, RelayDecl
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, MeshShape, PeerDecl, Scenario, SnapshotDecl
+from simharness.support.checked import checked
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
 from simharness.support.units import NS_PER_MS
@@ -50,6 +51,7 @@ def peer_ids(count: int) -> tuple[str, ...]:
     return tuple(f"p{index:0{digits}d}" for index in range(count))
 
 
+@checked
 @st.composite
 def relays(
     draw: st.DrawFn,

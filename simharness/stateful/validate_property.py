@@ -5,7 +5,7 @@ disable a check. `SimulationMachine.__init_subclass__` calls `first_error` to ca
 and values of the wrong type.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from difflib import SequenceMatcher
 from inspect import get_annotations
 from itertools import chain
@@ -18,8 +18,10 @@ from simharness.search.faults.allowed import Faults
 from simharness.simulator.checks.templates import AssertionTemplate
 from simharness.simulator.plugins.registry import assertion_class
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.mutations import kind_of
+from simharness.simulator.scenario.mutations import as_table, kind_of
 from simharness.support.safe_repr import shown
+from simharness.support.units import bounds_of
+from simharness.support.value_types import PositiveInt, value_type
 
 _TYPO_SIMILARITY_PERCENT: Final = 80
 """A name that is at least this similar to a known attribute counts as a typo."""
@@ -86,11 +88,12 @@ def _similarity_percent(name: str, other: str) -> int:
 
 def _type_errors(machine: type, base: type) -> Iterator[str]:
     """Yield a line for every attribute whose value has a wrong type. Computed attributes are not checked."""
-    for name, (is_valid, expected) in _EXPECTED_VALUES.items():
+    for name, (annotation, description) in _EXPECTED_VALUES.items():
         value = getattr(machine, name, None)
+        expected = value_type(annotation, bounds_of(name))
         is_unset = value is None and getattr(base, name, None) is None
-        if not (is_unset or _is_computed(value) or is_valid(value)):
-            yield f"`{name}` is {shown(value)}; it must be {expected}"
+        if not (is_unset or _is_computed(value) or expected.allows(value)):
+            yield f"`{name}` is {shown(value)}; it must be {description or expected.description}"
     faults = getattr(machine, "faults", None)
     max_ms = getattr(machine, "max_duration_ms", None)
     if isinstance(faults, Faults) and type(max_ms) is int and faults.from_ms >= max_ms > 0:
@@ -98,7 +101,7 @@ def _type_errors(machine: type, base: type) -> Iterator[str]:
 
 
 def _assertion_errors(machine: type) -> Iterator[str]:
-    """Yield a message for each item of `assertions` that has the wrong type or cannot be saved."""
+    """Yield a message for each item of `assertions` that has the wrong type, cannot be saved or cannot fail."""
     expected = 'an assertion, a template of one, or a check, such as `EventCount(event_kind="Spread", max=4)`'
     assertions = getattr(machine, "assertions", ())
     if _is_computed(assertions):
@@ -112,6 +115,12 @@ def _assertion_errors(machine: type) -> Iterator[str]:
         elif isinstance(assertion, Assertion) and assertion_class(kind_of(assertion)) is None:
             reference = f"{type(assertion).__module__}:{type(assertion).__qualname__}"
             yield f'no scenario file can name `assertions[{index}]`; give its class `tag="{reference}"`, or register it'
+        elif isinstance(assertion, Assertion) and assertion.__struct_config__.tag:  # not a reference to a check
+            where = f"`assertions[{index}]`, {type(assertion).__qualname__}"
+            for field, rule in assertion.parameter_errors(as_table(assertion), complete=True):
+                yield f"{where}({field}): {rule}"
+            if reason := assertion.why_it_cannot_fail():
+                yield f"{where}, cannot fail: {reason}"
 
 
 def _is_computed(value: Any) -> bool:
@@ -119,32 +128,17 @@ def _is_computed(value: Any) -> bool:
     return hasattr(value, "__get__") and not callable(value)
 
 
-def _is_strategy(value: Any) -> bool:
-    return isinstance(value, st.SearchStrategy)
-
-
-def _at_least(least: int) -> Callable[[Any], bool]:
-    return lambda value: type(value) is int and value >= least
-
-
-def _are_names(value: Any) -> bool:
-    return isinstance(value, tuple | list) and all(isinstance(item, str) for item in value)
-
-
-_EXPECTED_VALUES: Final[Mapping[str, tuple[Callable[[Any], bool], str]]] = {
-    "scenarios": (_is_strategy, "a strategy of scenarios, such as `meshes(KIND, peers=3)`"),
-    "faults": (
-        lambda value: isinstance(value, Faults),
-        "a set of faults, such as `sim.faults(sim.fault.Partition, sim.fault.Heal)`",
-    ),
-    "max_duration_ms": (_at_least(0), "an integer of at least 0"),
-    "step_ms": (_is_strategy, "a strategy of integers, such as `ints(50, 1_000)`"),
-    "quiet_ms": (_at_least(0), "an integer of at least 0"),
-    "max_examples": (_at_least(1), "an integer of at least 1"),
-    "max_steps": (_at_least(1), "an integer of at least 1"),
-    "max_dispatches": (_at_least(1), "an integer of at least 1"),
-    "max_pending": (_at_least(1), "an integer of at least 1"),
-    "requires": (_are_names, "a tuple of counter names, or None"),
-    "name": (lambda value: isinstance(value, str), "a string"),
+_EXPECTED_VALUES: Final[Mapping[str, tuple[Any, str]]] = {
+    "scenarios": (st.SearchStrategy, "a strategy of scenarios, such as `meshes(KIND, peers=3)`"),
+    "faults": (Faults, "a set of faults, such as `sim.faults(sim.fault.Partition, sim.fault.Heal)`"),
+    "max_duration_ms": (int, ""),
+    "step_ms": (st.SearchStrategy, "a strategy of integers, such as `ints(50, 1_000)`"),
+    "quiet_ms": (int, ""),
+    "max_examples": (PositiveInt, ""),
+    "max_steps": (PositiveInt, ""),
+    "max_dispatches": (PositiveInt, ""),
+    "max_pending": (PositiveInt, ""),
+    "requires": (tuple[str, ...], "a tuple of counter names, or None"),
+    "name": (str, ""),
 }
-"""For each attribute: a test of its value, and what the error message says it must be."""
+"""For each attribute: its type, and a more helpful description than the type's own, if there is one."""

@@ -20,6 +20,7 @@ from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.loader import loads
+from simharness.support.checked_struct import CheckedStruct
 from simharness.support.code_reference import load_reference
 from simharness.support.units import U63_MAX
 from simharness.sweep.scenario_targets import PropertyTarget
@@ -53,7 +54,7 @@ class Detection(msgspec.Struct, frozen=True, kw_only=True):
     """How the failure differs from the expected one."""
 
 
-class PlantedBug(msgspec.Struct, frozen=True, kw_only=True):
+class PlantedBug(CheckedStruct, frozen=True, kw_only=True):
     """A bug that a scenario can enable, and the sweep that must find it.
 
     Example:

@@ -22,6 +22,7 @@ from simharness.search.coverage.vacuity import add_goals, missed_goals
 from simharness.search.determinism.process_comparison import Comparison
 from simharness.simulator.plugins.overrides import BUG, Overrides
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.checked import check_attributes
 from simharness.support.safe_repr import printable
 from simharness.support.units import U63_MAX
 
@@ -111,6 +112,11 @@ class SweepTarget:
     """Further options and their values. The first value is the default."""
     coverage_from_seeds: ClassVar[int | None] = None
     """Sweeps of at least this many seeds check coverage even without `--fail-unreached`."""
+
+    def __init_subclass__(cls) -> None:
+        """Check the class attributes."""
+        super().__init_subclass__()
+        check_attributes(cls, SweepTarget)
 
     def __init__(
         self, name: str, overrides: Overrides = _NO_OVERRIDES, chosen: Mapping[str, Sequence[str]] = _NO_OPTIONS

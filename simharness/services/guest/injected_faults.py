@@ -5,8 +5,6 @@ The rules here are those that only a test has. The orchestrator then applies the
 
 from typing import Any, NoReturn
 
-import msgspec
-
 from simharness.processes.faults.sockets import ConnectionFault
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.services.shared.service_fault import ServiceFault
@@ -24,7 +22,7 @@ def faults_on_replicas(argument: Mutation, system: ServiceSystem) -> tuple[Mutat
     Raises:
         ArgumentError: If a test cannot inject it.
     """
-    fault = _with_checked_types(argument)
+    fault = _injectable_fault(argument)
     _check_values(fault)
     replicas = {name: system.peers(name) for name in fault.peers_hit() if name != TEST_PEER}
     if isinstance(fault, ConnectionFault) and len(others := replicas.get(fault.other or "", ())) > 1:
@@ -41,8 +39,8 @@ def refuse(fault: Mutation, field: str, rule: str) -> NoReturn:
     raise ArgumentError(f"world.inject({subject})", rule) from None
 
 
-def _with_checked_types(argument: Any) -> Mutation:
-    """Return a fault with tuples in place of lists. The constructors of faults check no types."""
+def _injectable_fault(argument: Any) -> Mutation:
+    """Return the argument if it is a fault that a test may inject."""
     if isinstance(argument, type) and issubclass(argument, Mutation):
         prefix = "" if issubclass(argument, ServiceFault) else "sim.fault."
         rule = f"takes one fault, not its class; write `{prefix}{argument.__name__}(...)`"
@@ -51,10 +49,7 @@ def _with_checked_types(argument: Any) -> Mutation:
     if not (is_ours or isinstance(argument, ServiceFault)) or isinstance(argument, GiveCommand):
         rule = f'takes a fault such as `sim.fault.ProcessExit(peer="db")`, not a {type(argument).__name__}'
         raise ArgumentError("world.inject", rule)
-    try:
-        fault: Mutation = msgspec.convert(msgspec.to_builtins(argument), type(argument))
-    except (msgspec.ValidationError, TypeError) as error:
-        refuse(argument, "", str(error))
+    fault: Mutation = argument
     return fault
 
 

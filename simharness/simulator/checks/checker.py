@@ -26,6 +26,7 @@ import msgspec
 
 from simharness.simulator.scenario.assertions import MissedUpdate, Outcome
 from simharness.simulator.scenario.checks import Event  # noqa: TC001  # the router loads it anyway
+from simharness.support.checked import checked
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import describe_exception, shown
 
@@ -119,6 +120,7 @@ class CheckerError(ArgumentError):
         super().__init__(type(checker).__qualname__, rule)
 
 
+@checked
 class Subscription(NamedTuple):
     """A subscription to the events of `kind` whose `field` is `value`.
 

@@ -18,6 +18,7 @@ from simharness.simulator.scenario.assertions import Assertion, SafetyAssertion
 from simharness.simulator.scenario.checks import SAFETY_MARK, CheckResult, Event, Trace, UndecidedResult
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.named_check import import_check
+from simharness.support.checked import check_arguments
 from simharness.support.code_reference import reference_of
 from simharness.support.errors import ArgumentError, InputError
 from simharness.support.interrupts import is_interrupt
@@ -53,6 +54,14 @@ class NamedCheck(Assertion, frozen=True, kw_only=True, tag=False, tag_field=None
             return not is_own_module(code.__module__)
         assertion: Assertion = msgspec.convert(self.parameters, code)
         return assertion.may_read(event_kind)
+
+    def why_it_cannot_fail(self) -> str:
+        """Ask the named class. A function reports that through `CheckResult.checked`."""
+        code = import_check(self.kind)
+        if not isinstance(code, type):
+            return ""
+        assertion: Assertion = msgspec.convert(self.parameters, code)
+        return assertion.why_it_cannot_fail()
 
     def code_references(self) -> tuple[str, ...]:
         """Return the check, unless an installed package has registered it."""
@@ -117,6 +126,8 @@ def with_parameters(function: Callable[..., CheckResult], **parameters: Any) -> 
         raise TypeError(
             f"the check {function.__name__} has a parameter `kind`, which names the check itself; rename it"
         )
+    __tracebackhide__ = True
+    check_arguments(function.__name__, function, parameters.items())
     return NamedCheck(kind=_registered_name(function) or reference_of(function), parameters=parameters)
 
 

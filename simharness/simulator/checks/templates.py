@@ -11,18 +11,17 @@ or times, because those differ between examples. A *window* is the period that a
 from collections.abc import Callable, Iterator
 from typing import Final
 
-import msgspec
-
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.checked_struct import CheckedStruct
 from simharness.support.units import NS_PER_MS, U63_MAX
 
 FOREVER_NS: Final = U63_MAX
 """The end of open windows during a run."""
 
 
-class Facts(msgspec.Struct, frozen=True, kw_only=True):
+class Facts(CheckedStruct, frozen=True, kw_only=True):
     """The facts about a run from which an `AssertionTemplate` creates assertions.
 
     Example:
@@ -51,7 +50,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
 Binder = Callable[[Facts], Iterator[Assertion]]
 
 
-class AssertionTemplate(msgspec.Struct, frozen=True):
+class AssertionTemplate(CheckedStruct, frozen=True):
     """A factory for each example's assertions, such as one per peer. `bind` takes `Facts` and yields them.
 
     Example:

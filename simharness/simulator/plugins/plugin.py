@@ -7,12 +7,15 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Literal, NamedTuple
 
+from simharness.support.checked import checked
+
 HookName = Literal[
     "decode_event", "describe_event", "coverage", "failure", "fault_timing", "job_context", "report_errors", "story"
 ]
 """The hooks of the core; see `hooks.py`."""
 
 
+@checked
 class Subcommand(NamedTuple):
     """A `simharness` subcommand.
 
@@ -37,6 +40,7 @@ class Subcommand(NamedTuple):
     runs_project_code: bool = False
 
 
+@checked
 class Option(NamedTuple):
     """A `kind_config` field that the command line can set in all peers: `--option SYSTEM.NAME=VALUE`.
 
@@ -58,6 +62,7 @@ class Option(NamedTuple):
     warning: str = ""
 
 
+@checked
 class Plugin(NamedTuple):
     """The parts that a packaged system adds. Register it under its name in the `simharness.systems` entry-point group.
 

@@ -9,14 +9,17 @@ Scenarios and checkers are annotated as `Any`, because their modules import this
 """
 
 from collections.abc import Container, Iterable, Iterator, Mapping
+from types import FunctionType
 from typing import Any, ClassVar, Literal
 
 import msgspec
 
+from simharness.support.checked import checked
+from simharness.support.checked_struct import CheckedStruct
 from simharness.support.own_package import is_own_module
 
 
-class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
+class Assertion(CheckedStruct, frozen=True, kw_only=True, tag_field="kind"):
     """A claim about a run that is judged event by event, so it can be decided before the run ends.
 
     The fields are its parameters: integers, strings, booleans and tuples of strings. The first
@@ -49,6 +52,14 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
     :meta private:
     """
 
+    def __init_subclass__(cls) -> None:
+        """Check the arguments of the static methods and class methods that make templates, such as `each_peer`."""
+        super().__init_subclass__()
+        for name, member in list(cls.__dict__.items()):
+            is_new = not name.startswith("_") and not hasattr(Assertion, name)
+            if is_new and isinstance(member, staticmethod | classmethod) and isinstance(member.__func__, FunctionType):
+                setattr(cls, name, type(member)(checked(member.__func__)))
+
     def checker(self, scenario: Any) -> Any:
         """Return a new `Checker` for one run of the `Scenario`.
 
@@ -66,6 +77,18 @@ class Assertion(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind"):
         """
         del values, complete
         return iter(())
+
+    def why_it_cannot_fail(self) -> str:
+        """Return why no run can violate the claim with these parameters, or an empty string.
+
+        A property refuses such an assertion. If a file or a template has one, its Pass becomes Inconclusive.
+        By default this finds a window that ends before it starts.
+        """
+        start_ns = getattr(self, "window_start_ns", None)
+        end_ns = getattr(self, "window_end_ns", None)
+        if start_ns is not None and end_ns is not None and start_ns > end_ns:
+            return "its window ends before it starts"
+        return ""
 
     @property
     def is_safety(self) -> bool:
@@ -164,7 +187,7 @@ class Evidence(msgspec.Struct, frozen=True):
         return int(number) if number else None
 
 
-class MissedUpdate(msgspec.Struct, frozen=True):
+class MissedUpdate(CheckedStruct, frozen=True):
     """Says that a check has failed because the peer `observer` never learned the truth about the peer `subject`.
 
     A checker sets it as `Checker.missed_update`. The report then begins at the last fault or repair of

@@ -8,6 +8,8 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from simharness.support.checked_struct import CheckedStruct
+
 Occupancy = Literal["arrival", "wire"]
 """When a link is free for the next message (§5.4).
 
@@ -19,7 +21,7 @@ Example:
 """
 
 
-class LinkPolicy(msgspec.Struct, frozen=True, kw_only=True):
+class LinkPolicy(CheckedStruct, frozen=True, kw_only=True):
     """The latency, loss and bandwidth of one directed link.
 
     `sim.links` explains the fields, and draws policies.
@@ -54,7 +56,7 @@ class LinkPolicy(msgspec.Struct, frozen=True, kw_only=True):
         return bool(self.dial_timeout_ns or self.dial_failure_prob_ppm)
 
 
-class LinkOverrides(msgspec.Struct, frozen=True, kw_only=True):
+class LinkOverrides(CheckedStruct, frozen=True, kw_only=True):
     """Any subset of a `LinkPolicy`; None means that the field is not set."""
 
     latency_ns: int | None = None
@@ -80,7 +82,7 @@ class LinkOverrides(msgspec.Struct, frozen=True, kw_only=True):
         return msgspec.structs.replace(base, **given) if given else base
 
 
-class LinkRef(msgspec.Struct, frozen=True, kw_only=True, order=True, rename={"source": "from", "target": "to"}):
+class LinkRef(CheckedStruct, frozen=True, kw_only=True, order=True, rename={"source": "from", "target": "to"}):
     """Names the link from `source` to `target`, for a fault. For a pair with a relay, it means both legs.
 
     Example:
@@ -92,7 +94,7 @@ class LinkRef(msgspec.Struct, frozen=True, kw_only=True, order=True, rename={"so
     target: str
 
 
-class RelayDecl(msgspec.Struct, frozen=True, kw_only=True):
+class RelayDecl(CheckedStruct, frozen=True, kw_only=True):
     """A relay of a scenario, with its limits (§5A.2).
 
     `sim.strategies.relays` explains them, and draws relays.

@@ -30,6 +30,7 @@ from simharness.simulator.disk.faults import DiskFaults
 from simharness.simulator.disk.interface import CrashableDisk
 from simharness.simulator.scenario.fault_interfaces import AcceptingKind, Draw, Evidence, Source, Targets
 from simharness.simulator.scenario.links import LinkRef, RelayDecl
+from simharness.support.checked_struct import CheckedStruct
 
 _Target = TypeVar("_Target")
 
@@ -96,7 +97,7 @@ class _MutationType(msgspec.StructMeta):
         return new_class
 
 
-class Mutation(msgspec.Struct, frozen=True, kw_only=True, tag_field="kind", metaclass=_MutationType):
+class Mutation(CheckedStruct, frozen=True, kw_only=True, tag_field="kind", metaclass=_MutationType):
     """The base class of all faults, repairs and commands.
 
     Example:

@@ -15,6 +15,7 @@ from simharness.simulator.scenario.faults.command import GiveCommand
 from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, RelayDecl
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.triggers import Triggered
+from simharness.support.checked_struct import CheckedStruct
 
 ID_RULE: Final = "an id is 1 to 64 characters of A-Z a-z 0-9 . _ - and does not start with a dot"
 _ID: Final = re.compile(r"(?!\.)[A-Za-z0-9._-]{1,64}")
@@ -35,7 +36,7 @@ Example:
 """
 
 
-class PeerDecl(msgspec.Struct, frozen=True, kw_only=True):
+class PeerDecl(CheckedStruct, frozen=True, kw_only=True):
     """One peer in a scenario.
 
     `kind_config` includes the defaults. `sim.declare_peers` builds and checks peers.
@@ -48,11 +49,11 @@ class PeerDecl(msgspec.Struct, frozen=True, kw_only=True):
     id: str
     kind: str
     initial_state: str
-    kind_config: dict[str, Any] = {}
+    kind_config: dict[str, Any] = {}  # noqa: RUF012  # msgspec copies it
     tick_period_ns_override: int | None = None
 
 
-class MeshDecl(msgspec.Struct, frozen=True, kw_only=True):
+class MeshDecl(CheckedStruct, frozen=True, kw_only=True):
     """Direct links in both directions among a group of peers.
 
     `peers` None means all peers. In a star, the first is the hub.
@@ -68,7 +69,7 @@ class MeshDecl(msgspec.Struct, frozen=True, kw_only=True):
     overrides: LinkOverrides = LinkOverrides()
 
 
-class LinkDecl(msgspec.Struct, frozen=True, kw_only=True):
+class LinkDecl(CheckedStruct, frozen=True, kw_only=True):
     """One directed link of a scenario, or a route from `source` to `target` through the relay `via`.
 
     Example:
@@ -84,7 +85,7 @@ class LinkDecl(msgspec.Struct, frozen=True, kw_only=True):
     overrides: LinkOverrides = LinkOverrides()
 
 
-class SnapshotDecl(msgspec.Struct, frozen=True, kw_only=True):
+class SnapshotDecl(CheckedStruct, frozen=True, kw_only=True):
     """A request for a state snapshot of every live host at `at_ns`.
 
     Bundles store snapshots, and checkers may read them.
@@ -97,7 +98,7 @@ class SnapshotDecl(msgspec.Struct, frozen=True, kw_only=True):
     at_ns: int
 
 
-class ShrinkLimits(msgspec.Struct, frozen=True, kw_only=True):
+class ShrinkLimits(CheckedStruct, frozen=True, kw_only=True):
     """What may be removed when a failing scenario is minimised. These limits do not affect a run."""
 
     faults: tuple[str, ...] | None = None
@@ -106,12 +107,12 @@ class ShrinkLimits(msgspec.Struct, frozen=True, kw_only=True):
     """The fewest peers with which correct code passes, or None if no peer may be removed."""
 
 
-class Scenario(msgspec.Struct, frozen=True, kw_only=True):
+class Scenario(CheckedStruct, frozen=True, kw_only=True):
     """The whole input of a run: peers, links, faults, assertions and seed. Equal scenarios give equal runs.
 
     `sim.load` reads one from a file, and `sim.meshes` draws one. It is immutable;
-    `msgspec.structs.replace` returns a changed copy. Neither that nor the constructor validates it.
-    Its tuples are in file order.
+    `msgspec.structs.replace` returns a changed copy. Both that and the constructor check the type and range of
+    each value, but not the rules between them. Its tuples are in file order.
 
     Example:
         >>> scenario.name, scenario.host_ids

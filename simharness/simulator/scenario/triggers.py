@@ -9,6 +9,7 @@ import msgspec
 from simharness.simulator.scenario.faults.network import Cut
 from simharness.simulator.scenario.links import LinkRef
 from simharness.simulator.scenario.mutations import Mutation
+from simharness.support.checked_struct import CheckedStruct
 
 RECORDER: Final = "@recorder"
 """Used in place of a peer id: the peer that recorded the event."""
@@ -51,7 +52,7 @@ class Site(msgspec.Struct, frozen=True, kw_only=True):
         """Return a further mutation that comes with a fault after a visit, or None."""
 
 
-class After(msgspec.Struct, frozen=True, kw_only=True):
+class After(CheckedStruct, frozen=True, kw_only=True):
     """The trigger of a `sim.fault.Triggered` fault: `delay_ns` after the `nth` occurrence of `event`.
 
     Example:
@@ -74,7 +75,7 @@ class After(msgspec.Struct, frozen=True, kw_only=True):
         return self.event if self.site is None else self.site
 
 
-class Triggered(msgspec.Struct, frozen=True, kw_only=True):
+class Triggered(CheckedStruct, frozen=True, kw_only=True):
     """A mutation that is applied after an event. Its own `at_ns` is 0.
 
     In place of a peer id it may have `"@recorder"` for the peer that recorded the event. `"@others"`

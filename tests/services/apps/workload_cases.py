@@ -276,6 +276,7 @@ MISTAKES = {
     "AttributeError: 'Store' object has no attribute 'aks'": with_client(write=lambda self, key, value: self.aks()),
     "AttributeError: 'Store' object has no attribute 'role'": with_client(is_leader=lambda self: self.role),
     "Store.read must return int | None, not 'None'": with_client(read=lambda self, key: str(None)),
+    "Store.cas must return bool, not 'False'": with_client(cas=lambda self, key, expected, new: "False"),
     "returns an awaitable": with_client(write=lambda self, key, value: AsyncClient.write(self, key, value)),
     "no `write` has succeeded even without faults. The last error: ConnectionRefusedError: wrong port (at db)": with_client(
         write=refuse

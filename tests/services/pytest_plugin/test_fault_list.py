@@ -121,7 +121,8 @@ def test_a_refused_teardown_withdraws_an_earlier_pass(tmp_path: Path) -> None:
 
 
 def test_the_page_blames_a_line_only_if_the_failure_needs_it() -> None:
-    scenario, stats = sim.Scenario(name="x", seed=0, duration_ns=1, peers=(), default_link=None), SearchResult()
+    scenario = sim.Scenario(name="x", seed=0, duration_ns=1, peers=(), default_link=sim.scenario.LinkPolicy())
+    stats = SearchResult()
     stats.failures[1], stats.failed_examples[2] = (
         Failure(property_name="x", kind="k", headline="", scenario=scenario),
         1,

@@ -13,7 +13,9 @@ from simharness.simulator.scenario.triggers import After, Triggered
 
 
 def test_a_failure_with_further_faults_is_a_repeat() -> None:
-    base = sim.Scenario(name="x", seed=0, duration_ns=1, peers=(), default_link=None, test=ServiceTestDecl())
+    base = sim.Scenario(
+        name="x", seed=0, duration_ns=1, peers=(), default_link=sim.scenario.LinkPolicy(), test=ServiceTestDecl()
+    )
 
     def failure(number: int, label: str, *summaries: str) -> Failure:
         sites = [Site(service="api", type="request", other="db", summary=summary) for summary in summaries]

@@ -21,7 +21,7 @@ peers = [{ id = "a", kind = "swim" }, { id = "b", kind = "swim" }]
     [
         (sim.EventCount(event_kind="Lost", peer="typo", max=0), "peer"),
         (sim.EventCount(event_kind="Lost"), "max"),
-        (sim.EventCount(event_kind="Lost", min=-1), "min"),
+        (sim.EventCount(event_kind="Lost", min=2, max=1), "min"),
         (AllAliveThroughout(peers=("a",), window_start_ns=0, window_end_ns=9), "peers"),
         (AllAliveThroughout(peers=("a", "b"), window_start_ns=9, window_end_ns=0), "window_start_ns"),
     ],

@@ -31,9 +31,9 @@ def test_a_class_is_public(cls: type) -> None:
 
 def test_accepts_refuses_a_string() -> None:
     class NamesAString(sim.extension.Kind):
-        accepts = ("peer_slow",)
-
         def new(self, context):
             raise NotImplementedError
 
-    assert "list classes such as `sim.fault.PeerSlow`" in describe_invalid_kind(NamesAString())
+    kind = NamesAString()
+    kind.accepts = ("peer_slow",)
+    assert "list classes such as `sim.fault.PeerSlow`" in describe_invalid_kind(kind)

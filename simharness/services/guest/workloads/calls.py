@@ -6,6 +6,8 @@ has happened, and one that raises `Refused` has not. After any other error, or a
 
 from typing import Any, NamedTuple
 
+from simharness.support.checked import checked
+
 
 class Refused(Exception):  # noqa: N818  # it is an answer of the server, not an error of the test
     """A client raises this if its operation has certainly had no effect, such as an aborted transaction.
@@ -19,6 +21,7 @@ class Refused(Exception):  # noqa: N818  # it is an answer of the server, not an
     """
 
 
+@checked
 class Call(NamedTuple):
     """A method that a workload expects of the client class.
 

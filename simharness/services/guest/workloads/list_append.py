@@ -7,12 +7,11 @@ from typing import Any, Final
 from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.recording_client import RecordingClient
 from simharness.services.guest.workloads.workload import Workload, checked_keys, successful, violation
-from simharness.simulator.checks.histories.anomalies import Level, require_level
+from simharness.simulator.checks.histories.anomalies import Level
 from simharness.simulator.checks.histories.isolation import is_isolated
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import TRANSACTION, Operation
 from simharness.simulator.checks.histories.transactions import Transactions
-from simharness.support.errors import ArgumentError
 
 _MAX_STEPS: Final = 4
 
@@ -41,10 +40,6 @@ class ListAppend(Workload):
     calls = (Call(TRANSACTION, ("steps",), returns=list[list[int] | None]),)
 
     def __init__(self, level: Level, keys: Sequence[object] = ("x", "y", "z")) -> None:
-        try:
-            require_level(level)
-        except ValueError as error:
-            raise ArgumentError("sim.workloads.ListAppend(level)", str(error)) from None
         self._level = level
         self._keys = checked_keys(keys, "sim.workloads.ListAppend")
 

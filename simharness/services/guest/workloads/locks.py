@@ -64,8 +64,7 @@ class Lock(Workload):
     lag_symptom = "does not grant the lock"
 
     def __init__(self, lease_seconds: float | None = None) -> None:
-        is_duration = isinstance(lease_seconds, int | float) and 0 < lease_seconds < math.inf
-        if lease_seconds is not None and not is_duration:
+        if lease_seconds is not None and not 0 < lease_seconds < math.inf:
             raise ArgumentError("sim.workloads.Lock(lease_seconds)", "must be a positive number, or None")
         self._lease_ns = None if lease_seconds is None else round(lease_seconds * NS_PER_S)
         self._max_hold_seconds = (lease_seconds or math.inf) * _USED_SHARE_OF_LEASE

@@ -12,6 +12,7 @@ from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.recording_client import RecordingClient
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import Operation
+from simharness.support.checked import check_attributes, checked
 from simharness.support.errors import ArgumentError
 
 
@@ -39,6 +40,13 @@ class Workload(ABC):
     lag_symptom: str = "is not up to date"
     """Describes a member for which `finish` still returns False at the deadline."""
 
+    def __init_subclass__(cls) -> None:
+        """Check the class attributes now, and the arguments of the constructor at each call."""
+        super().__init_subclass__()
+        check_attributes(cls, Workload)
+        if "__init__" in cls.__dict__:
+            checked(cls)
+
     @abstractmethod
     def step(self, client: RecordingClient) -> None:
         """Perform one operation, or a few that belong together. Choose with the `random` module, which is seeded."""
@@ -60,13 +68,13 @@ class Workload(ABC):
         """
 
 
-def checked_keys(keys: object, where: str) -> tuple[object, ...]:
+def checked_keys(keys: Sequence[object], where: str) -> tuple[object, ...]:
     """Return the option `keys` of a workload.
 
     Raises:
-        ArgumentError: If it is not a list of keys.
+        ArgumentError: If it is empty.
     """
-    if not isinstance(keys, list | tuple | range) or not keys:
+    if not keys:
         raise ArgumentError(f"{where}(keys)", 'must be a list of keys, such as ["x", "y"]')
     return tuple(keys)
 

@@ -8,17 +8,10 @@ from enum import Enum
 from typing import Final, Literal, NamedTuple, get_args
 
 from simharness.simulator.checks.histories.operations import Operation
-from simharness.support.safe_repr import shown
 
 Level = Literal["read committed", "snapshot isolation", "serializable", "strict serializable"]
 LEVELS: Final[tuple[Level, ...]] = get_args(Level)
 """From weakest to strongest. Each level forbids all anomalies that the weaker levels forbid."""
-
-
-def require_level(level: object) -> None:
-    """Raise `ValueError` unless `level` is the name of an isolation level."""
-    if level not in LEVELS:
-        raise ValueError(f"unknown isolation level {shown(level)}; choose from {', '.join(map(repr, LEVELS))}")
 
 
 class Anomaly(Enum):

@@ -6,15 +6,17 @@
 
 from collections.abc import Iterable
 
-from simharness.simulator.checks.histories.anomalies import Level, Violation, require_level
+from simharness.simulator.checks.histories.anomalies import Level, Violation
 from simharness.simulator.checks.histories.dependencies import dependency_edges
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import Operation
 from simharness.simulator.checks.histories.read_anomalies import read_violations
 from simharness.simulator.checks.histories.transactions import KeyHistory, Transactions
+from simharness.support.checked import checked
 from simharness.support.run_context.checker_results import must_be_read
 
 
+@checked
 def is_isolated(history: Iterable[Operation], level: Level) -> Judgement:
     """Check whether transactions that read and append to lists keep an isolation level.
 
@@ -36,8 +38,8 @@ def is_isolated(history: Iterable[Operation], level: Level) -> Judgement:
         a committed append, or if snapshot isolation depends on the order of appends that no read shows.
 
     Raises:
-        TypeError: If an item is not an `Operation`, a time is not a number, or a step or result has the wrong shape.
-        ValueError: If the level or a call is unknown, a value is appended twice, or an operation ends before it starts.
+        TypeError: If the level is unknown, an item is not an `Operation`, or a step or result has the wrong shape.
+        ValueError: If a call is unknown, a value is appended twice, or an operation ends before it starts.
 
     Example:
         >>> def transaction(client, *steps):
@@ -51,7 +53,6 @@ def is_isolated(history: Iterable[Operation], level: Level) -> Judgement:
         >>> sim.checks.is_isolated([first, second], "serializable").note.startswith("G2-item")
         True
     """
-    require_level(level)
     return must_be_read(_judge(Transactions(history), level))
 
 

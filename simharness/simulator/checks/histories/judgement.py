@@ -2,16 +2,15 @@
 
 from typing import TYPE_CHECKING, Final
 
-from msgspec import Struct
-
 from simharness.simulator.checks.histories.operations import Operation
 from simharness.simulator.scenario.assertions import Outcome
+from simharness.support.checked_struct import CheckedStruct
 from simharness.support.run_context.checker_results import current_results, mark_read
 
 _MAX_SHOWN: Final = 20
 
 
-class Judgement(Struct, frozen=True):
+class Judgement(CheckedStruct, frozen=True):
     """The verdict on a history. It is truthy only for `Pass`, and `str()` explains it.
 
     A simulated test fails if it reads neither the truth value nor the `outcome`. If there was nothing to judge, reading it

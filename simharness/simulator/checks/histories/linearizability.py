@@ -14,9 +14,17 @@ from typing import Final
 from msgspec.structs import replace
 
 from simharness.simulator.checks.histories.judgement import Judgement
-from simharness.simulator.checks.histories.models import Model, ModelState, resolve_model, specialize_model
+from simharness.simulator.checks.histories.models import (
+    REGISTER,
+    Model,
+    ModelState,
+    check_cas_results,
+    resolve_model,
+    specialize_model,
+)
 from simharness.simulator.checks.histories.operations import Operation, normalize_history
 from simharness.simulator.checks.histories.search import GaveUpError, Search, bits
+from simharness.support.checked import checked
 from simharness.support.run_context.checker_results import must_be_read
 
 MAX_STEPS: Final = 300_000
@@ -27,6 +35,7 @@ _FIRST_ROUND_STEPS: Final = 2_000
 _GROWTH_PER_ROUND: Final = 4
 
 
+@checked
 def is_linearizable(
     history: Iterable[Operation], model: str | Model = "register", *, max_steps: int = MAX_STEPS
 ) -> Judgement:
@@ -44,7 +53,7 @@ def is_linearizable(
         A judgement that is truthy only for `Pass`. It is `Inconclusive` if the steps run out or no read was answered.
 
     Raises:
-        TypeError: If an item is not an `Operation`, a time is not a number, or a value or state is unhashable.
+        TypeError: If an item is not an `Operation`, a value or state is unhashable, or the result of a `cas` is no boolean.
         ValueError: If an operation ends before it starts, or the model or a call is unknown.
 
     Example:
@@ -59,6 +68,7 @@ def is_linearizable(
     return must_be_read(_judge(searches, max_steps, by_client=False))
 
 
+@checked
 def is_sequentially_consistent(
     history: Iterable[Operation], model: str | Model = "register", *, max_steps: int = MAX_STEPS
 ) -> Judgement:
@@ -89,6 +99,8 @@ def _without_refused(history: Iterable[Operation]) -> list[Operation]:
 
 
 def _searches_by_key(operations: Sequence[Operation], model: Model, *, by_client: bool) -> list[Search]:
+    if model is REGISTER:
+        check_cas_results(operations)
     parts: dict[object, list[Operation]] = {}
     for operation in operations:
         parts.setdefault(operation.key, []).append(operation)

@@ -12,13 +12,17 @@ from functools import cache
 from typing import Any, Final, NamedTuple
 
 from simharness.simulator.checks.histories.operations import Operation, require_hashable
+from simharness.support.checked import checked
 from simharness.support.code_reference import load_reference
+from simharness.support.errors import ArgumentTypeError
 from simharness.support.safe_repr import shown
+from simharness.support.value_types import value_type
 
 ModelState = Any
 """Anything hashable."""
 
 
+@checked
 class Model(NamedTuple):
     """The sequential specification of one key's object: its initial state and the effect of each operation.
 
@@ -58,6 +62,17 @@ def _register(value: ModelState, operation: Operation) -> Sequence[ModelState]:
             expected, new = operation.argument
             return _if_result(operation, value == expected, then=new if value == expected else value)
     raise _unknown_call_error(operation, "read, get, write, put, delete, cas")
+
+
+def check_cas_results(operations: Sequence[Operation]) -> None:
+    """Raise `ArgumentTypeError` if a `cas` on a register has a result that is no boolean.
+
+    The search would take it for an impossible result, and blame the system.
+    """
+    boolean = value_type(bool)
+    for operation in operations:
+        if operation.call == "cas" and operation.is_ok and not boolean.allows(operation.result):
+            raise ArgumentTypeError(f"Operation(result) of `{operation}`", boolean.description, operation.result)
 
 
 _UNREAD: Final = object()

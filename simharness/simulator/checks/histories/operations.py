@@ -15,11 +15,11 @@ in both events. It adds the `member` that it asks to the first event, and the `e
 
 from collections.abc import Hashable, Iterable, Mapping
 from numbers import Real
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
-from msgspec import Struct
 from msgspec.structs import replace
 
+from simharness.support.checked_struct import CheckedStruct
 from simharness.support.safe_repr import shown
 
 EVENT: Final = "Operation"
@@ -31,11 +31,11 @@ _SHOWN_HEAD: Final = 2
 _SHOWN_TAIL: Final = 5
 
 
-Time = Any
+Time = Annotated[Any, Real]
 """A number from a clock that all clients share, in any unit. Times are only compared."""
 
 
-class Operation(Struct, frozen=True, kw_only=True):
+class Operation(CheckedStruct, frozen=True, kw_only=True):
     """One operation by one client.
 
     Example:
@@ -138,7 +138,7 @@ def normalize_history(history: Iterable[Operation]) -> list[Operation]:
     """Validate a user's history, and return a copy in which all values are hashable.
 
     Raises:
-        TypeError: If an item is not an `Operation`, a time is not a number, or a value is unhashable.
+        TypeError: If an item is not an `Operation`, or a value is unhashable.
         ValueError: If an operation ends before it starts.
     """
     operations = []
@@ -147,8 +147,6 @@ def normalize_history(history: Iterable[Operation]) -> list[Operation]:
         if not isinstance(item, Operation):
             raise TypeError(f"history[{index}] is {shown(item)}; write sim.checks.Operation(client=..., call=..., ...)")
         end = item.start if item.end is None else item.end
-        if not (isinstance(item.start, Real) and isinstance(end, Real)):
-            raise TypeError(f"history[{index}] has the times {shown(item.start)} and {shown(item.end)}; use numbers")
         if not item.start <= end:  # NaN too
             raise ValueError(f"history[{index}] starts at {item.start} and ends at {item.end}; use one monotonic clock")
         try:

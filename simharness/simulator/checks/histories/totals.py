@@ -5,11 +5,13 @@ from collections.abc import Hashable, Iterable, Mapping
 from typing import Final
 
 from simharness.simulator.checks.histories.judgement import Judgement
+from simharness.support.checked import checked
 from simharness.support.run_context.checker_results import must_be_read
 
 _MAX_SHOWN: Final = 10
 
 
+@checked
 def total_queue(
     acknowledged: Iterable[Hashable],
     dequeued: Iterable[Hashable],

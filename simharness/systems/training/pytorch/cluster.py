@@ -15,8 +15,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgspec
 
 import simharness as sim
+from simharness.support.checked import checked
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
+from simharness.support.value_types import PositiveInt
 from simharness.systems.training.pytorch import cluster_protocol as protocol
 from simharness.systems.training.pytorch import gradients, listings, model_files, samples, scheduler
 from simharness.systems.training.pytorch.job import Job, leading_imports, project_of, words_of
@@ -64,6 +66,7 @@ class _Reference(NamedTuple):
     """None if the claim that needs them is left out."""
 
 
+@checked
 class Cluster:
     """A job on simulated machines, which can lose power or be partitioned. Each runs `torchrun`.
 
@@ -93,7 +96,9 @@ class Cluster:
         ...     CLUSTER.check(world)
     """
 
-    def __init__(self, job: Job, *, machines: int, elastic: bool = False, without: Collection[str] = ()) -> None:
+    def __init__(
+        self, job: Job, *, machines: PositiveInt, elastic: bool = False, without: Collection[str] = ()
+    ) -> None:
         _check_arguments(job, machines, without)
         if elastic and job.resume:
             rule = "torchrun restarts its workers with the same arguments, so the script must resume without `resume`"
@@ -105,7 +110,7 @@ class Cluster:
         self._without = without
         self._checkpoints = str(PurePath(job.checkpoints)) if PurePath(job.checkpoints).parts else _EMPTY_DIRECTORY
         self._volumes = [protocol.ORDERS, self._checkpoints] if machines > 1 else [protocol.ORDERS]
-        test_file = sys._getframe(1).f_globals.get("__file__", "./module")  # noqa: SLF001  # the caller's file
+        test_file = sys._getframe(2).f_globals.get("__file__", "./module")  # noqa: SLF001  # the caller of `checked`
         project = project_of(job, test_file)
         if self._checkpoints != _EMPTY_DIRECTORY:
             _refuse_writable_checkpoints(job, project / self._checkpoints, (project, Path(test_file).parent, Path()))
@@ -253,10 +258,10 @@ def _refuse_writable_checkpoints(job: Job, checkpoints: Path, bases: Sequence[Pa
                 raise ArgumentError("Job.writable", f"{entry!r} overlaps the checkpoint directory {own}. Remove it")
 
 
-def _check_arguments(job: object, machines: object, without: object) -> None:
-    if not isinstance(job, Job) or job.checkpoints is None:
+def _check_arguments(job: Job, machines: int, without: Collection[str]) -> None:
+    if job.checkpoints is None:
         raise ArgumentError("pytorch.Cluster(job)", f"must be a `pytorch.Job` with `checkpoints`, not {shown(job)}")
-    if type(machines) is not int or machines < 1 or job.ranks % machines:
+    if job.ranks % machines:
         raise ArgumentError("pytorch.Cluster(machines)", f"must divide the {job.ranks} ranks; it is {shown(machines)}")
     check_without(without, [*_CLAIMS, _KEEPS_CHECKPOINTS], "pytorch.Cluster(without)")
     if callable(job.resume) and not getattr(job.resume, "__qualname__", "").isidentifier():

@@ -9,14 +9,16 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from importlib.machinery import PathFinder
 from pathlib import Path, PurePath
-from typing import Any, Final
+from typing import Final
 
+from simharness.support.checked import checked
 from simharness.support.errors import ArgumentError
 from simharness.support.project import is_library_file
 from simharness.support.safe_repr import shown
+from simharness.support.value_types import PositiveInt
 from simharness.systems.training.pytorch.records import Command, Import
 
-Arguments = str | Sequence[str]
+Arguments = str | Sequence[str | os.PathLike[str]]
 """Command-line arguments, as a string that is split like a shell's, or as a list of words."""
 
 _PYTHON: Final = re.compile(r"python[\d.]*")
@@ -26,6 +28,7 @@ _DEFAULT_ENV: Final = {
 }
 
 
+@checked
 @dataclass(frozen=True, eq=False)
 class Job:
     """How to run a training script. Give it arguments that make it finish in a few steps, on a CPU.
@@ -63,25 +66,19 @@ class Job:
 
     command: Arguments
     _: KW_ONLY
-    ranks: int
+    ranks: PositiveInt
     checkpoints: str | None
     one_worker: Arguments | None = None
     resume: Arguments | Callable[[Path], Arguments] = ()
-    other_ranks: Mapping[int, Arguments] = field(default_factory=dict)
+    other_ranks: Mapping[PositiveInt, Arguments] = field(default_factory=dict)
     directory: str | os.PathLike[str] = "."
     env: Mapping[str, str] = field(default_factory=dict)
     writable: Sequence[str] = ()
-    timeout_seconds: int = 60
+    timeout_seconds: PositiveInt = 60
 
     def __post_init__(self) -> None:
         """Refuse arguments with which the job cannot run."""
         self.parsed_command()
-        self._require("ranks", _is_count(self.ranks), "an integer of at least 1")
-        self._require("timeout_seconds", _is_count(self.timeout_seconds), "an integer of at least 1")
-        self._require("directory", isinstance(self.directory, str | os.PathLike), 'a path, such as ".."')
-        self._require("writable", _are_words(self.writable), "a list of paths")
-        is_env = _is_mapping(self.env) and _are_words([*self.env, *self.env.values()])
-        self._require("env", is_env, "a mapping of strings to strings")
         self._require(
             "checkpoints",
             self.checkpoints is None or _is_below_directory(self.checkpoints),
@@ -92,8 +89,6 @@ class Job:
             words_of(self.one_worker, "one_worker")
         if not callable(self.resume):
             words_of(self.resume, "resume")
-        are_counts = _is_mapping(self.other_ranks) and all(map(_is_count, self.other_ranks))
-        self._require("other_ranks", are_counts, 'a mapping such as {4: "--batch 2"}')
         self._require("other_ranks", self.ranks not in self.other_ranks, "about other numbers than `ranks`")
         for arguments in self.other_ranks.values():
             words_of(arguments, "other_ranks")
@@ -147,20 +142,8 @@ def words_of(arguments: object, name: str) -> tuple[str, ...]:
     raise ArgumentError(f"Job.{name}", f"must be a string or a list of words; it is {shown(arguments)}")
 
 
-def _is_count(value: object) -> bool:
-    return type(value) is int and value >= 1
-
-
-def _is_mapping(value: object) -> bool:
-    return isinstance(value, Mapping)
-
-
-def _are_words(value: object) -> bool:
-    return isinstance(value, list | tuple) and all(isinstance(word, str) for word in value)
-
-
-def _is_below_directory(path: Any) -> bool:
-    return isinstance(path, str) and path != "" and not path.startswith(("/", "~")) and ".." not in PurePath(path).parts
+def _is_below_directory(path: str) -> bool:
+    return path != "" and not path.startswith(("/", "~")) and ".." not in PurePath(path).parts
 
 
 def project_of(job: Job, test_file: str) -> Path:

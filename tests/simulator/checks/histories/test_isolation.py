@@ -194,7 +194,7 @@ def test_a_malformed_transaction_is_an_error(changes: dict, error: type[Exceptio
 
 
 def test_an_unknown_level_is_an_error() -> None:
-    with pytest.raises(ValueError, match="unknown isolation level 'repeatable read'; choose from 'read committed', "):
+    with pytest.raises(TypeError, match=r"must be one of 'read committed', .*, not 'repeatable read'"):
         is_isolated([], "repeatable read")
 
 

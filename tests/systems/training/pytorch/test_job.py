@@ -27,15 +27,15 @@ VALID = {"command": "train.py", "ranks": 2, "checkpoints": "out", "directory": J
         ({"command": "train.py 'x"}, "cannot be split"),
         ({"command": "missing.py"}, "there is no missing.py"),
         ({"directory": "missing"}, "is not a directory"),
-        ({"ranks": True}, "Job.ranks"),
+        ({"ranks": True}, r"Job\(ranks\)"),
         ({"checkpoints": "/mnt/out"}, "a relative path"),
         ({"checkpoints": "a/../.."}, "a relative path"),
         ({"checkpoints": None, "resume": "--resume"}, "must name a directory"),
         ({"ranks": 1, "one_worker": ""}, "only one rank"),
         ({"other_ranks": {2: ""}}, "other numbers"),
         ({"other_ranks": [4]}, "a mapping"),
-        ({"env": {"A": 1}}, "Job.env"),
-        ({"writable": "logs"}, "a list of paths"),
+        ({"env": {"A": 1}}, r"Job\(env\)"),
+        ({"writable": "logs"}, "a list in which each item is a string"),
     ],
 )
 def test_a_wrong_job_is_refused(settings: dict, words: str) -> None:
