@@ -23,7 +23,7 @@ class Streams(SimulationMachine):
 
     scenarios = meshes(StreamKind(), peers=3)
     faults = faults(fault.Partition, fault.Heal, fault.PeerKill, fault.PeerResurrect)
-    assertions = (EventCount(event_kind="Got", min=0),)
+    assertions = (EventCount(event_kind="Got", max=10**9),)
     max_duration_ms = 4_000
     max_examples = 30
 

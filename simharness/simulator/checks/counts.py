@@ -15,6 +15,7 @@ from itertools import islice
 from typing import Any, Final
 
 from simharness.simulator.checks.checker import Checker, EvidenceRef, Payload, Subscription, whole_stream
+from simharness.simulator.hosts.external import PROGRAM_FAILED
 from simharness.simulator.scenario.assertions import SafetyAssertion
 from simharness.simulator.scenario.scenario import Scenario
 
@@ -56,6 +57,16 @@ class EventCount(SafetyAssertion, frozen=True, kw_only=True, tag="event_count"):
         :meta private:
         """
         return event_kind == self.event_kind
+
+    def why_it_cannot_fail(self) -> str:
+        """Find a count without an effective bound. For `ProgramFailed`, that is how a scenario tolerates failures.
+
+        :meta private:
+        """
+        is_tolerance = self.event_kind == PROGRAM_FAILED and self.peer is None
+        if self.max is None and not self.min and not is_tolerance:
+            return "every count is at least 0, so it needs `max` or a higher `min`"
+        return ""
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run.

@@ -174,13 +174,18 @@ class Evaluation:
                 rule = f"cites {shown(ref)}, which is not a record of this run; use the time and the key that a handler receives"
                 raise CheckerError(checker, rule)
         evidence = tuple(Evidence(ref.at_ns, self._reference(ref)) for ref in checker.evidence)
+        outcome = checker.outcome
+        note = checker.note
+        if outcome == "Pass" and (reason := assertion.why_it_cannot_fail()):
+            outcome = "Inconclusive"
+            note = f"it cannot fail: {reason}. Change its parameters, or remove it"
         return Verdict(
             name=f"a{index}",
             kind=kind_of(assertion),
             parameters=as_table(assertion),
-            outcome=checker.outcome,
+            outcome=outcome,
             evidence=evidence,
-            note=checker.note or msgspec.UNSET,
+            note=note or msgspec.UNSET,
             failing=evidence[checker.failing_index] if checker.outcome == "Fail" else None,
             broken_rule=checker.broken_rule,
             missed_update=checker.missed_update,

@@ -391,7 +391,9 @@ class Reading:
         found = [r for r in self.of_kind(a.event_kind) if a.peer is None or r.host_id == a.peer]
         if a.max is not None and len(found) > a.max:
             return "Fail", found[a.max].sequence
-        if a.max is None and len(found) >= (a.min or 0):
+        if a.max is None and not a.min:
+            return "Inconclusive", None
+        if a.max is None and len(found) >= a.min:
             return "Pass", None
         return self.whole(("Fail", -1) if len(found) < (a.min or 0) else ("Pass", None))
 

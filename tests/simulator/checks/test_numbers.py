@@ -27,7 +27,7 @@ def ticks(*times: int, host: str = "a") -> Run:
         ({"min": 2}, 0, "Fail"),
         ({"min": 2}, 1, "Fail"),
         ({"min": 2}, 2, "Pass"),
-        ({"min": 0}, 0, "Pass"),
+        ({"min": 0}, 0, "Inconclusive"),
         ({"min": 1, "max": 2}, 0, "Fail"),
         ({"min": 1, "max": 2}, 1, "Pass"),
         ({"min": 1, "max": 2}, 3, "Fail"),

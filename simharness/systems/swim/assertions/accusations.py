@@ -7,7 +7,7 @@ there, so probe events are not needed.
 
 from simharness import Scenario
 from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion, SnapshotView, Subscription
-from simharness.systems.swim.assertions.cluster import Cluster, Views
+from simharness.systems.swim.assertions.cluster import Cluster, Views, why_too_few
 from simharness.systems.swim.assertions.events import ALIVE, SUSPECT, UNKNOWN
 
 
@@ -23,6 +23,10 @@ class NoNewAccusation(SafetyAssertion, frozen=True, kw_only=True, tag="no_new_ac
     peers: tuple[str, ...]
     allows_suspect: bool = False
     """Whether only a move from Alive or Suspect to Dead or Unknown counts, as is right on links that lose messages."""
+
+    def why_it_cannot_fail(self) -> str:
+        """Find too few peers."""
+        return why_too_few(self.peers) or super().why_it_cannot_fail()
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""

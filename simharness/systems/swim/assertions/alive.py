@@ -21,7 +21,7 @@ from simharness.extension import (
     SnapshotView,
     Subscription,
 )
-from simharness.systems.swim.assertions.cluster import Cluster, Views, describe_belief, single_peer_errors
+from simharness.systems.swim.assertions.cluster import Cluster, Views, describe_belief, single_peer_errors, why_too_few
 from simharness.systems.swim.assertions.events import ALIVE, CHECK_WHILE_UP, SUSPECT, UNKNOWN
 
 
@@ -44,6 +44,13 @@ class AllAliveAt(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_at")
         """
         del complete
         return single_peer_errors(values)
+
+    def why_it_cannot_fail(self) -> str:
+        """Find too few peers.
+
+        :meta private:
+        """
+        return why_too_few(self.peers)
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run.
@@ -83,6 +90,13 @@ class AllAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="all_al
         """
         del complete
         return single_peer_errors(values)
+
+    def why_it_cannot_fail(self) -> str:
+        """Find too few peers.
+
+        :meta private:
+        """
+        return why_too_few(self.peers) or super().why_it_cannot_fail()
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run.

@@ -94,6 +94,11 @@ def single_peer_errors(values: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
         yield "peers", "names one peer; what peers hold of each other needs at least two"
 
 
+def why_too_few(peers: Iterable[str]) -> str:
+    """Return why a claim about what `peers` hold of each other cannot fail, or an empty string."""
+    return "" if len(set(peers)) > 1 else "it has fewer than two peers"
+
+
 class StatusChange(NamedTuple):
     """A peer went down or came back. A `resumed` peer keeps its state, whereas a `rebuilt` peer starts afresh."""
 

@@ -21,7 +21,14 @@ from simharness.extension import (
     SnapshotView,
     Subscription,
 )
-from simharness.systems.swim.assertions.cluster import Belief, Cluster, Views, describe_belief, single_peer_errors
+from simharness.systems.swim.assertions.cluster import (
+    Belief,
+    Cluster,
+    Views,
+    describe_belief,
+    single_peer_errors,
+    why_too_few,
+)
 from simharness.systems.swim.assertions.events import (
     ADD_SNAPSHOTS,
     ALIVE,
@@ -72,6 +79,13 @@ class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="converge
         """
         del complete
         return single_peer_errors(values)
+
+    def why_it_cannot_fail(self) -> str:
+        """Find too few peers.
+
+        :meta private:
+        """
+        return why_too_few(self.peers)
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run.

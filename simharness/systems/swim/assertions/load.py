@@ -28,6 +28,12 @@ class LoadBounded(SafetyAssertion, frozen=True, kw_only=True, tag="load_bounded"
         """Request the sent messages."""
         return event_kind == "MessageSent"
 
+    def why_it_cannot_fail(self) -> str:
+        """Find a window in which no message is compared with the idle traffic."""
+        if self.window_end_ns < self.idle_from_ns + self.period_ns:
+            return "its window ends before the idle period does"
+        return super().why_it_cannot_fail()
+
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
         del scenario

@@ -14,7 +14,9 @@ The tick is subtracted only for the bundled SWIM, which measures time in ticks.
 """
 
 from collections.abc import Iterator, Mapping
-from typing import Any, Final, NamedTuple
+from typing import Annotated, Any, Final, NamedTuple
+
+from msgspec import Meta
 
 from simharness import NS_PER_MS, Scenario
 from simharness.extension import (
@@ -69,7 +71,7 @@ class _WhileProbesOk(SafetyAssertion, frozen=True, kw_only=True):
         kind: str | None = None,
         from_ms: int = 0,
         until_ms: int | None = None,
-        suspicion_timeout_ms: int | None = None,
+        suspicion_timeout_ms: Annotated[int, Meta(ge=1)] | None = None,
     ) -> AssertionTemplate:
         """Return a template that asserts this for each peer of `kind`, by default over the whole run."""
         timeout_ns = None if suspicion_timeout_ms is None else suspicion_timeout_ms * NS_PER_MS
@@ -177,6 +179,11 @@ class _PairHistory:
         acked_both_ways = self.to_peer_ns > since_ns and self.from_peer_ns > since_ns
         return acked_both_ways and self.failure_ns <= since_ns and self._has_recent_ack(now_ns, timeout_ns)
 
+    @property
+    def can_have_recent_ack(self) -> bool:
+        """Whether `_has_recent_ack` can be true. If not, this observer cannot fail the assertion."""
+        return self.suspicion_timeout_ns is None or self.suspicion_timeout_ns > self._tick_period_ns
+
     def _has_recent_ack(self, now_ns: int, timeout_ns: int) -> bool:
         return now_ns - self.to_peer_ns < timeout_ns - self._tick_period_ns
 
@@ -276,6 +283,9 @@ class _ProbeChecker(Checker):
         if any(self._pairs[observer].suspicion_timeout_ns is None for observer in observers):
             next_step = "Set `suspicion_timeout_ns` (`suspicion_timeout_ms` in a property)"
             return MissingInput("the suspicion timeout is unknown", next_step)
+        if not any(pair.can_have_recent_ack for pair in self._pairs.values()):
+            reason = "no observer's suspicion timeout is longer than its tick period, so no probe counts as recent"
+            return MissingInput(reason, "Raise `suspicion_timeout_ns` (`suspicion_timeout_ms` in a property)")
         missing_transitions = self._reported.describe_missing(TRANSITION, observers)
         return missing_transitions or self._reported.describe_missing(PROBE_ACKED, [self._peer, *observers])
 

@@ -26,6 +26,12 @@ class PeerStaysDead(SafetyAssertion, frozen=True, kw_only=True, tag="peer_stays_
         """Return the peer whose crash the shrinker must keep."""
         return self.peer
 
+    def why_it_cannot_fail(self) -> str:
+        """Find a lack of observers."""
+        if all(observer == self.peer for observer in self.observers):
+            return "no other peer observes `peer`"
+        return super().why_it_cannot_fail()
+
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""
         return _PeerStaysDeadChecker(self, Cluster(scenario))

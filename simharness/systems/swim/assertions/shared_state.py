@@ -7,6 +7,7 @@ so it can test progress while some other peer has a permanent fault.
 
 from simharness import Scenario, fault
 from simharness.extension import Checker, EvidenceRef, SafetyAssertion, SnapshotView
+from simharness.systems.swim.assertions.cluster import why_too_few
 from simharness.systems.swim.assertions.events import ADD_SNAPSHOTS, DEAD, UNKNOWN
 
 
@@ -20,6 +21,10 @@ class KnowEachOther(SafetyAssertion, frozen=True, kw_only=True, tag="know_each_o
 
     from_ns: int
     peers: tuple[str, ...]
+
+    def why_it_cannot_fail(self) -> str:
+        """Find too few peers."""
+        return why_too_few(self.peers)
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run."""

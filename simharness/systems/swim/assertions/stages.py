@@ -82,6 +82,13 @@ class NameResolvesWithin(SafetyAssertion, frozen=True, kw_only=True, tag="name_r
 
         return AssertionTemplate(bind)
 
+    def why_it_cannot_fail(self) -> str:
+        """Find a lack of observers.
+
+        :meta private:
+        """
+        return "" if self.observers else "it has no observers"
+
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run.
 
