@@ -13,7 +13,7 @@ import sys
 from typing import Final
 
 from simharness.processes.guest.outage_errors import mistakes_in, reraises
-from simharness.processes.shared.frames import spans, statements_in
+from simharness.support.syntax import spans, statements_in
 
 _CATCH_ALL_CLASSES: Final = ("BaseException", "Exception", "BaseExceptionGroup", "ExceptionGroup")
 
@@ -27,12 +27,15 @@ def is_swallowed_mistake(error: BaseException) -> bool:
         return False
     if any(map(reraises, _running_handlers(error))):
         return False  # a caller may still catch it by name
-    if isinstance(error, BaseExceptionGroup) and _is_caught_by_name(error):
+    if isinstance(error, BaseExceptionGroup) and is_caught_by_name(error):
         return False  # `except*` names the members
-    return not all(map(_is_caught_by_name, mistakes))
+    return not all(map(is_caught_by_name, mistakes))
 
 
-def _is_caught_by_name(error: BaseException) -> bool:
+def is_caught_by_name(error: BaseException) -> bool:
+    """Tell whether the `except` clause that has caught an error is not a catch-all."""
+    if sys.is_finalizing():
+        return False
     # The running handler may take its classes from a variable, as in `except PARSE_ERRORS`.
     if any(not _is_catch_all(handler) for handler in _running_handlers(error)):
         return True

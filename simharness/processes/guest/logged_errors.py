@@ -7,9 +7,11 @@ So we hook the ways of writing a traceback, and treat the error as unhandled.
 An error is only listed in the report, without failing the run, if:
 
 - the program's own code has caught it, or logs it, unless a catch-all handler has swallowed a
-  programming error (`catch_all.py`);
+  programming error (`catch_all.py`). That includes the installed package that the command starts,
+  unless the error comes from an application that this package runs (`callbacks.py`);
 - it is logged below the level `ERROR`, or only formatted, for example to be stored with a job;
-- it is an outage error inside the library, as when a client of a server disconnects.
+- it is an outage error inside the library, as when a client of a server disconnects;
+- a library has raised it, and has caught it by name, and it is not a programming error.
 """
 
 import logging
@@ -18,10 +20,11 @@ import traceback
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from simharness.processes.guest.catch_all import is_swallowed_mistake
+from simharness.processes.guest.callbacks import enters_callback, is_in_console_script_package
+from simharness.processes.guest.catch_all import is_caught_by_name, is_swallowed_mistake
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.hooks import after_import, before, replace
-from simharness.processes.guest.outage_errors import is_outage_error
+from simharness.processes.guest.outage_errors import is_outage_error, mistakes_in
 from simharness.processes.guest.output import running_log_call
 from simharness.processes.shared import frames
 from simharness.processes.shared.frames import CodeOrigin, SourceLine
@@ -56,10 +59,14 @@ def _is_unhandled(error: BaseException, stack: Sequence[SourceLine], writer: Sou
     handler_origin = min(stack[0].origin, writer.origin)
     if frames.nearest(stack).origin < handler_origin:
         return True  # the error escaped from code that the library had called
-    is_handled_by_library = handler_origin > CodeOrigin.ENTRY_PACKAGE
-    if is_handled_by_library:
+    if handler_origin is CodeOrigin.PROJECT:
+        return is_swallowed_mistake(error)
+    if enters_callback(stack):
         return not is_outage_error(error)
-    return is_swallowed_mistake(error)
+    if handler_origin is CodeOrigin.ENTRY_PACKAGE or is_in_console_script_package(stack[0]):
+        return is_swallowed_mistake(error)
+    is_expected = is_caught_by_name(error) and not mistakes_in(error)
+    return not (is_expected or is_outage_error(error))
 
 
 def _watch_logging(report_error: Callable[..., None]) -> None:
