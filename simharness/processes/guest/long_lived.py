@@ -8,10 +8,11 @@ Age cannot tell the two apart: a connection may be hours old, and a poller may d
 call. Instead, a worker is long-lived if its error broke out of a loop and it was not started on
 demand. On demand means from an event loop callback, or from a loop that is still running, such as
 a server's accept loop. Workers inherit this from the worker that starts them. A worker that takes
-no input and dies in an endless loop is long-lived even if it was started on demand.
+no input and dies in an endless loop is long-lived even if it was started on demand. A function that
+names itself, as when a `Timer` starts its successor, counts as a loop.
 
 `unhandled.py` calls `classify` and then `note_death` for a failed worker, which is recorded as
-DIED. It becomes REPLACED when the same function is started again, or else LOST in
+DIED. It becomes REPLACED when the same function is started again with the same strings, or else LOST in
 `add_lost_workers`. The orchestrator fails the test if a lost worker's error was excused by an outage.
 
 For example, with a `consume` and a `serve` that both fail inside a loop:
@@ -41,7 +42,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from threading import current_thread
 from types import CodeType, CoroutineType, FrameType, FunctionType, MethodType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from simharness.processes.guest import real, waiters
 from simharness.processes.guest.failures import Failures
@@ -49,10 +50,19 @@ from simharness.processes.guest.hooks import after_import, before, replace
 from simharness.processes.shared import frames
 from simharness.processes.shared.frames import CodeOrigin, SourceLine
 from simharness.processes.shared.program_events import WorkerState
+from simharness.support.syntax import spans, statements_in
 
 _WORKER_ATTRIBUTE: Final = "_simharness_worker"
 _MAX_SIBLINGS: Final = 64
 """How many recent workers per function a new worker can replace. The limit avoids quadratic time."""
+
+
+class _Role(NamedTuple):
+    """What a worker does. Only a worker with the same role can replace it."""
+
+    code: CodeType | None
+    inputs: tuple[CodeType | str | None, ...]
+    """The functions and strings passed to it. Unrelated workers may share a wrapper, or differ only in a queue name."""
 
 
 @dataclass(eq=False)
@@ -61,8 +71,7 @@ class _Worker:
 
     work: "weakref.ref[Any]"
     """The thread, task or future."""
-    codes: tuple[CodeType | None, ...]
-    """Identifies the worker's role: see `_identifying_codes`."""
+    role: _Role
     start_lines: tuple[SourceLine, ...] | None
     """The stacks that started this worker and its ancestors. None if a callback started any of them."""
     has_no_input: bool
@@ -105,6 +114,8 @@ def install() -> None:
     def starting(thread: threading.Thread) -> None:
         function = vars(thread).get("_target") or thread.run
         args: Any = vars(thread).get("_args")
+        if isinstance(thread, threading.Timer):
+            function, args = thread.function, thread.args
         if type(args) not in (tuple, list):
             args = ()
         _note_start(thread, function, *args)
@@ -121,23 +132,23 @@ def _note_start(work: object, function: object, *args: object) -> None:
     if isinstance(function, functools.partial):
         function = function.func
     code = _code_of(function)
-    codes = _identifying_codes(function, args)
+    role = _role_of(function, args)
     loop: Any = _get_running_loop()
     starter = current_thread() if loop is None else current_task(loop)  # None inside a callback
-    _replace_predecessor(code, codes, starter)
-    worker = _Worker(weakref.ref(work), codes, _start_lines(starter), _has_no_input(function, code))
+    _replace_predecessor(role, starter)
+    worker = _Worker(weakref.ref(work), role, _start_lines(starter), _has_no_input(function, code))
     setattr(work, _WORKER_ATTRIBUTE, worker)
     _siblings[code].append(worker)
 
 
-def _replace_predecessor(code: CodeType | None, codes: tuple[CodeType | None, ...], starter: object) -> None:
+def _replace_predecessor(role: _Role, starter: object) -> None:
     """Mark at most one ending worker with the same role as replaced.
 
     A task's error may be reported long after its successor has started, so the search includes
     recent workers that are not yet known to be dead.
     """
-    for sibling in (*_dead_workers, *_siblings[code]):
-        if sibling.codes == codes and not sibling.is_replaced and _is_ending(sibling, starter):
+    for sibling in (*_dead_workers, *_siblings[role.code]):
+        if sibling.role == role and not sibling.is_replaced and _is_ending(sibling, starter):
             sibling.is_replaced = True
             if sibling in _dead_workers:
                 _dead_workers.remove(sibling)
@@ -145,8 +156,7 @@ def _replace_predecessor(code: CodeType | None, codes: tuple[CodeType | None, ..
             break
 
 
-def _identifying_codes(function: object, args: Iterable[object]) -> tuple[CodeType | None, ...]:
-    """Return the code of a function and of the functions passed to it, since unrelated workers may share a wrapper."""
+def _role_of(function: object, args: Iterable[object]) -> _Role:
     inputs = list(args)
     if type(function) is CoroutineType:
         # The referents of a new coroutine include its arguments. `f_locals` would keep them alive.
@@ -155,7 +165,7 @@ def _identifying_codes(function: object, args: Iterable[object]) -> tuple[CodeTy
         with suppress(ValueError):  # the variable has no value yet
             inputs.append(cell.cell_contents)
     passed_codes = [_code_of(value) for value in inputs if type(value) in (FunctionType, MethodType, CoroutineType)]
-    return (_code_of(function), *passed_codes)
+    return _Role(_code_of(function), (*passed_codes, *[value for value in inputs if type(value) is str]))
 
 
 def _code_of(function: object) -> CodeType | None:
@@ -213,7 +223,9 @@ def _is_long_lived(worker: _Worker, error: BaseException, futures: Callable[[], 
     program_lines = [line for line in lines if line.is_own]
     library_lines = [line for line in lines if not line.is_own]
     broken_loops = _loops_around(program_lines + library_lines[:1])
-    if not broken_loops:
+    code = worker.role.code
+    starts_successor = code is not None and code.co_name in (*code.co_names, *code.co_freevars) and bool(program_lines)
+    if not (broken_loops or starts_successor):
         return False
     if worker.has_no_input and any(map(_is_endless, broken_loops)):  # such as a poller that the first request starts
         return True
@@ -259,6 +271,6 @@ def _loops_around(lines: Iterable[SourceLine]) -> list[ast.stmt]:
     return [
         loop
         for line in lines
-        for loop in frames.statements_in(line.file, ast.While, ast.For, ast.AsyncFor)
-        if frames.spans(loop, line.number)
+        for loop in statements_in(line.file, ast.While, ast.For, ast.AsyncFor)
+        if spans(loop, line.number)
     ]

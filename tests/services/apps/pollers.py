@@ -5,7 +5,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from itertools import count
-from threading import Thread
+from threading import Thread, Timer
 
 ERRORS = [ConnectionResetError]
 
@@ -109,6 +109,34 @@ async def loses_a_dropped_task():
     await asyncio.sleep(1000)
 
 
+def tick():
+    request()
+    Timer(1, tick).start()
+
+
+def loses_a_chain_of_timers():
+    Timer(1, tick).start()
+    time.sleep(1000)
+
+
+def survives_a_timer_that_has_a_successor():
+    def tick_safely():
+        Timer(100, tick_safely).start()
+        request()
+
+    Timer(1, tick_safely).start()
+
+
+def consume(_queue):
+    poll()
+
+
+def loses_the_consumer_of_one_queue():
+    Thread(target=consume, args=["orders"]).start()
+    time.sleep(2)
+    Thread(target=consume, args=["mails"]).start()
+
+
 def survives_by_a_late_replacement():
     start(poll).join()
     time.sleep(10)
@@ -117,7 +145,7 @@ def survives_by_a_late_replacement():
 
 def survives_by_a_restart():
     start(poll).join()
-    sys.exit(1)
+    raise ConnectionError
 
 
 def survives_a_single_call():
