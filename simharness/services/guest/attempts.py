@@ -130,13 +130,11 @@ class Attempts:
 
     def _next_pause_or_raise(self, outcome: object) -> float:
         """Handle a failed attempt's error or result, and return how long to wait before the next attempt."""
-        # An unread checker result normally fails the test, but a failed attempt may have ended
-        # before it could read its results.
-        current_results().keep_only(self._unread_before)
         if self._nothing_to_judge is not None:
             outcome = self._nothing_to_judge
             self._nothing_to_judge = None
         if isinstance(outcome, NothingToJudge) and (pause := next(self._pauses, None)) is not None:
+            self._forget_results()
             return pause  # a later attempt may have something to judge
         error = outcome if isinstance(outcome, Exception) else None
         if error is not None and (rejection_of(error) or self._is_fatal(error)):
@@ -146,8 +144,13 @@ class Attempts:
             raise self._timeout_error(
                 f"no success in {self._seconds} s; the last call {_describe_outcome(outcome)}"
             ) from error
+        self._forget_results()
         self._on_retry(outcome)
         return pause
+
+    def _forget_results(self) -> None:
+        """Forget the checker results of a failed attempt, which may be unread or show a violation. Only the last one counts."""
+        current_results().keep_only(self._unread_before)
 
 
 def _describe_outcome(outcome: object) -> str:

@@ -40,7 +40,7 @@ from simharness.services.guest.world import World
 from simharness.services.shared.service_table import INNER_SESSION, ServiceTestDecl
 from simharness.services.shared.world_requests import BeginExample, GetTest
 from simharness.support.plain_values import decode
-from simharness.support.run_context.checker_results import CheckerResults
+from simharness.support.run_context.checker_results import CheckerResults, current_results
 
 
 class _RewritingLoader(importlib.machinery.SourceFileLoader):
@@ -114,7 +114,10 @@ def _signature_mismatch(
 
 
 def _reject_for(rejection: tuple[Rejection, BaseException], world: World) -> None:
-    world._check_forbidden_kinds()  # noqa: SLF001  # a rejection must not hide a violated `world.never`
+    world._check_forbidden_kinds()  # noqa: SLF001  # a rejection must not hide a violation
+    world._raise_caught_verdict(may_reject=False)  # noqa: SLF001  # as above
+    if violation := current_results().caught_violation:
+        raise AssertionError(violation)
     cause, raised = rejection
     extra_fields = {"returncode": getattr(raised, "returncode", None)} if cause is Rejection.EXIT else {}
     _reject(cause, "" if cause is Rejection.ASSUME else str(raised), **extra_fields)
@@ -154,7 +157,9 @@ class _GlobalRandom:
 
 
 def _report_return(results: CheckerResults) -> None:
-    if results.problem:
+    if results.caught_violation:
+        Failures.of_process.add_finding("caught violation", AssertionError(results.caught_violation))
+    elif results.problem:
         Failures.of_process.add("unread result", results.problem)
     record_return()
 
@@ -185,6 +190,7 @@ def main() -> None:
         _reject(Rejection.OTHER_PEERS, ", ".join(test.system.by_peer))
         return
 
+    Failures.of_process.is_test = True
     world = World(test.system)
     notes = list[str]()
     positional = (world,) if test.takes_world else ()
@@ -209,6 +215,7 @@ def main() -> None:
             record(TEST_BEGAN, function=function_name, arguments=argument_sources, **prepared_by)
             world._begin_test()  # noqa: SLF001  # as above
             result = _await_if_needed(test.function(*positional, **arguments), loop)
+            world._raise_caught_verdict()  # noqa: SLF001  # as above
     except BaseException as error:
         if (rejection := rejection_of(error)) is None:
             for note in notes:

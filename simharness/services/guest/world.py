@@ -11,9 +11,9 @@ These methods have underscores only to keep them out of the public API.
 
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction, isroutine
 from subprocess import CalledProcessError, CompletedProcess
@@ -47,7 +47,7 @@ from simharness.services.guest.injected_faults import faults_on_replicas, refuse
 from simharness.services.guest.leader_watch import LeaderWatch
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.guest.readiness import OUTPUT_LINES_IN_ERROR, Readiness, ServiceNotReadyError, extra_seconds
-from simharness.services.guest.rejections import raise_first, refusing_mistakes
+from simharness.services.guest.rejections import raise_first, refusing_mistakes, rejection_of
 from simharness.services.guest.workloads.client_class import WHERE
 from simharness.services.guest.workloads.run import WorkloadRun
 from simharness.services.guest.workloads.settings import checked_settings
@@ -216,6 +216,8 @@ class World:
         self._consistency_block: ConsistencyBlock | None = None
         self._custom_faults = CustomFaults(self)
         self._has_workload = False
+        self._verdicts: list[BaseException] = []
+        """The errors with which a workload or a block has ended. They end the test even if it catches them."""
         self._read_kinds: list[str] = []
         self._forbidden_kinds: dict[str, TracebackType] = {}
         """The event kinds passed to `never`, each with a traceback so that a later failure points at
@@ -440,12 +442,14 @@ class World:
         seconds: float = 4,
         timeout_seconds: float = 5,
         recovery_seconds: float = 30,
+        followers_write: bool = True,
     ) -> None:
         """Run concurrent clients during faults, make final reads at each member, and judge the history, as Jepsen does.
 
         A method of the client that returns has taken effect, and one that raises `sim.workloads.Refused` has not. After any
         other error or a timeout, the outcome is unknown, and a new instance replaces the client. A programming error, such as
         a `KeyError`, fails the test. The example is rejected if one of the workload's calls never succeeds during the faults.
+        Catching an error of this method does not change the verdict.
 
         Args:
             workload: An instance of a class of `sim.workloads`, or of your own subclass of `Workload`.
@@ -457,6 +461,7 @@ class World:
             seconds: How long new faults may begin. The clients continue until the system has recovered from them.
             timeout_seconds: The limit for one call.
             recovery_seconds: The limit for the final reads, and for trying each call before and after the faults.
+            followers_write: Whether each call must succeed at each member after the faults. With False, one member is enough.
 
         Raises:
             InputError: If an option or the client class is wrong, or a call does not succeed even without faults.
@@ -476,12 +481,14 @@ class World:
             ... def test_no_write_is_lost(world):
             ...     world.check_workload(sim.workloads.Set(), Client, faults=world.faults(sim.fault.Restart))
         """
-        with refusing_mistakes():
+        self._raise_caught_verdict()
+        with self._keeping_verdict(), refusing_mistakes():
             if not self._has_begun or self._has_workload or self._has_open_block:
                 raise ArgumentError(WHERE, _ONE_WORKLOAD_ERROR)
             self._has_workload = True
             durations = {"seconds": seconds, "timeout_seconds": timeout_seconds, "recovery_seconds": recovery_seconds}
-            run = WorkloadRun(workload, client, checked_settings(self._system, members, clients, **durations))
+            settings = checked_settings(self._system, members, clients, followers_write=followers_write, **durations)
+            run = WorkloadRun(workload, client, settings)
             run.check(self.faults() if faults is None else faults)
 
     def check_consistency(
@@ -735,6 +742,18 @@ class World:
             if events := _fetch_events(kind):
                 raise AssertionError(f"{kind} must never occur, but it did: {events[0]}").with_traceback(claimed_at)
 
+    @contextmanager
+    def _keeping_verdict(self) -> Iterator[None]:
+        try:
+            yield
+        except BaseException as error:
+            self._verdicts.append(error)
+            raise
+
+    def _raise_caught_verdict(self, *, may_reject: bool = True) -> None:
+        """Raise the error of a workload or a block again, because the test has caught it."""
+        raise_first([error for error in self._verdicts if may_reject or rejection_of(error) is None])
+
     def _check_blocks(self) -> None:
         """Refuse a wrong use of `faults` in a function that has returned."""
         self._custom_faults.raise_error()  # the test may have caught it, and its later faults were skipped
@@ -754,8 +773,9 @@ class World:
         for peer in self._system.by_peer:
             try:
                 self._wait_until_ready([peer])
-            except ServiceNotReadyError:
+            except ServiceNotReadyError as error:
                 if not any(event["peer"] in self._needed_peers(peer) for event in _fetch_events(FILE_CORRUPTED)):
+                    self._verdicts.append(error)
                     raise
 
     def _needed_peers(self, peer: str) -> list[str]:

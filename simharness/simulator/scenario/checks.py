@@ -111,7 +111,7 @@ class _TrackedResult(CheckResult):
 
     def __getattribute__(self, name: str) -> Any:
         if name == "violations":
-            mark_read(self)
+            mark_read(self, is_violation=bool(super().__getattribute__(name)))
         return super().__getattribute__(name)
 
     def __iter__(self) -> Any:

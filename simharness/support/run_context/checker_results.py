@@ -1,7 +1,8 @@
-"""Catch tests that call a checker, such as `sim.total_set`, but forget to `assert` its result.
+"""Catch tests that call a checker, such as `sim.total_set`, but forget to `assert` its result, or catch that `assert`.
 
 A checker passes its result to `must_be_read`, and the result calls `mark_read` when its verdict is
 used. The code that runs an example wraps it in `CheckerResults.tracking`, and then reports `problem`.
+A result that shows a violation stays listed if it is read where the `AssertionError` could be caught.
 A warning in `__del__` would be simpler, but would miss a result that a variable still holds.
 """
 
@@ -21,6 +22,8 @@ class UnreadResult(NamedTuple):
 
     result: object
     call_site: str
+    is_caught: bool = False
+    """Whether it is a violation that was read. If the example goes on to its end, code has caught the `assert`."""
 
 
 @dataclass
@@ -51,10 +54,19 @@ class CheckerResults:
         self.unread = [entry for entry in self.unread if any(entry is other for other in earlier)]
 
     @property
+    def caught_violation(self) -> str:
+        """The error message for the first violation that has not ended the example; empty if there is none."""
+        for result, call_site, is_caught in self.unread:
+            if is_caught:
+                advice = "Move it out of `try`. To wait until it holds, use `world.eventually`"
+                return f"the checker at {call_site} found a violation, but the test went on. {advice}\n{result}"
+        return ""
+
+    @property
     def problem(self) -> str:
-        """The error message for the first unread result; empty if there is none."""
-        if not self.unread:
-            return ""
+        """The error message for a caught violation, or else for the first unread result; empty if there is neither."""
+        if self.caught_violation or not self.unread:
+            return self.caught_violation
         return f"nothing reads the result of the checker at {self.unread[0].call_site}; write `assert ...`"
 
 
@@ -77,7 +89,16 @@ def _user_call_site() -> str:
     return "an unknown line"
 
 
-def mark_read(result: object) -> None:
-    """Note that the verdict of a result has been read."""
+def mark_read(result: object, *, is_violation: bool = False, is_truth_test: bool = False) -> None:
+    """Note that the verdict of a result has been read. `is_truth_test` says that it was read by `bool`."""
     results = current_results()
-    results.unread = [entry for entry in results.unread if entry.result is not result]
+    if not is_violation:
+        results.unread = [entry for entry in results.unread if entry.result is not result]
+        return
+    for index, entry in enumerate(results.unread):
+        if entry.result is result and not entry.is_caught:
+            from simharness.support.run_context.handlers import may_be_caught  # noqa: PLC0415  # few runs need it
+
+            is_caught = may_be_caught(is_truth_test=is_truth_test)
+            results.unread[index : index + 1] = [entry._replace(is_caught=True)] if is_caught else []
+            return

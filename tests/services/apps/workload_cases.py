@@ -2,10 +2,10 @@
 
 import json
 import time
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial, wraps
 
-from hypothesis import settings
+from hypothesis import assume, settings
 from hypothesis import strategies as st
 
 import simharness as sim
@@ -259,6 +259,15 @@ def inside_a_block(world):
         check(world)
 
 
+def swallowing(function, then=lambda: None):
+    def case(world):
+        with suppress(Exception):
+            function(world)
+        then()
+
+    return case
+
+
 def with_client(**methods):
     return partial(check, client=variant(**methods))
 
@@ -296,6 +305,7 @@ MISTAKES = {
     "outside `world.faults`": inside_a_block,
 }
 _LOCK = sim.workloads.Lock(LEASE_SECONDS)
+_VIOLATES = partial(check, workload=Pings(sim.checks.Judgement("Fail", "it is wrong")), faults=nullcontext())
 OUTCOMES = {
     "has a bug after its timeout, in a loop": lambda world: check(
         world, client=BrokenInALoop, faults=breaking(BrokenInALoop), seconds=4
@@ -320,7 +330,28 @@ OUTCOMES = {
         world, client=BrokenAfterTimeout, faults=breaking(BrokenAfterTimeout), seconds=4
     ),
     "gives up": partial(check, workload=sim.workloads.Register(max_steps=1)),
+    "catches its violation": swallowing(_VIOLATES),
+    "catches its violation, and is rejected": swallowing(_VIOLATES, then=lambda: assume(False)),
+    "catches its rejection": swallowing(lambda world: OUTCOMES["is down until the end"](world)),
 }
+
+
+class ReadOnlyFollower(Client):
+    """All members have the data of db-1, but db-2 refuses writes."""
+
+    def __init__(self, member):
+        super().__init__("db-1")
+        self.is_read_only = member == "db-2"
+
+    def add(self, value):
+        if self.is_read_only:
+            raise ConnectionError("read-only")
+        super().add(value)
+
+
+@sim.test(THREE, name=st.just(True))
+def has_a_read_only_member(world, name):
+    check(world, sim.workloads.Set(), ReadOnlyFollower, faults=nullcontext(), followers_write=name)
 
 
 @sim.test(CORRECT, name=st.just(""))

@@ -110,6 +110,8 @@ def test_a_mistake_is_refused(message):
         ("has a bug after its timeout, in a loop", "^AssertionError: too late"),
         ("has a short lease", "^AssertionError: c. gets the lock while c. holds it"),
         ("gives up", "^AssertionError: Inconclusive: .* Raise max_steps"),
+        ("catches its violation", "^AssertionError: it is wrong"),
+        ("catches its violation, and is rejected", "^AssertionError: it is wrong"),
     ],
 )
 def test_other_failures(name, error):
@@ -128,8 +130,16 @@ def test_an_error_that_no_outage_explains_is_listed():
     assert "JSONDecodeError" in errors[0]["signature"]
 
 
-def test_an_outage_of_the_whole_workload_is_inconclusive():
-    (rejection,) = events(run_of(cases.runs_a_case, "is down until the end"), "TestRejected")
+def test_each_member_must_accept_writes_unless_followers_do_not():
+    (failure,) = events(run_of(cases.has_a_read_only_member, True), "ProgramFailed")
+    assert re.search("no `add` has succeeded at db-2 .* read-only.*`followers_write=False`", failure["error"])
+    run = run_of(cases.has_a_read_only_member, False)
+    assert (events(run, "ProgramFailed"), len(events(run, "TestReturned"))) == ([], 1)
+
+
+@pytest.mark.parametrize("name", ["is down until the end", "catches its rejection"])
+def test_an_outage_of_the_whole_workload_is_inconclusive(name):
+    (rejection,) = events(run_of(cases.runs_a_case, name), "TestRejected")
     assert "no `transaction` has succeeded during the faults" in rejection["reason"]
 
 

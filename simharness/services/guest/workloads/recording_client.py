@@ -22,8 +22,8 @@ class Recorder:
     def __init__(self) -> None:
         self.operations: list[Operation] = []
         """In the order of their start. An operation has no end until it has an outcome."""
-        self.last_errors: dict[str, str] = {}
-        """The latest error of each call, with its member."""
+        self.last_errors: dict[str, dict[str, str]] = {}
+        """For each call, the latest error at each member. The most recent is last."""
         self.values = itertools.count(1)
         self._lock = threading.Lock()
 
@@ -59,7 +59,9 @@ class Recorder:
         operation = self.operations[number]
         if error.is_refused:
             self.operations[number] = replace(operation, is_refused=True, end=time.monotonic_ns())
-        self.last_errors[operation.call] = f"{error} (at {operation.member})"
+        errors = self.last_errors.setdefault(operation.call, {})
+        errors.pop(str(operation.member), None)
+        errors[str(operation.member)] = str(error)
         outcome = "fail" if error.is_refused else "unknown"
         record(EVENT, type=outcome, id=number, client=operation.client, error=str(error))
 

@@ -5,7 +5,7 @@
 2. **Faults.** The clients work concurrently, until the faults have ended and the system has had time to recover.
 3. **Final reads** by each client, which are repeated until its member is up to date.
 4. **Judgement** of the whole history.
-5. **Availability.** Each call must succeed again. A system that has stopped accepting writes would pass every safety check.
+5. **Availability.** Each call must succeed again, at each member. One that refuses writes would pass every safety check.
    This phase comes last, because its writes could hide a lost one from the final reads.
 
 Clients work in *rounds* that begin at the same instants for all of them, because operations at independent random
@@ -50,6 +50,7 @@ _ROUNDS_AT_FULL_RATE: Final = 20
 """Later rounds get longer in proportion to the elapsed time, so that a long outage does not cost thousands of operations."""
 _MAX_STEPS_PER_ROUND: Final = 3
 _SLOW_RECOVERY_ADVICE: Final = "If the system only needs longer, raise `recovery_seconds`"
+_FOLLOWER_ADVICE: Final = "If only the leader accepts this call, pass `followers_write=False`"
 
 
 class WorkloadRun:
@@ -197,8 +198,9 @@ class WorkloadRun:
         return [name for name in self._client_class.calls if name not in succeeded]
 
     def _why_no_success(self, call: str, when: str) -> str:
-        if error := self._recorder.last_errors.get(call):
-            return f"no `{call}` has succeeded {when}. The last error: {error}"
+        if errors := self._recorder.last_errors.get(call):
+            member, error = [*errors.items()][-1]
+            return f"no `{call}` has succeeded {when}. The last error: {error} (at {member})"
         return f"the workload has not called `{call}` {when}"
 
     # --- the faults ------------------------------------------------------------------------------------------------
@@ -294,17 +296,19 @@ class WorkloadRun:
     # --- the availability ------------------------------------------------------------------------------------------
 
     def _check_availability(self, calls: Collection[str], since: int) -> None:
-        """Work until each of `calls` has succeeded, counting from the operation with the id `since`.
+        """Work until each of `calls` has succeeded at each member, counting from the operation with the id `since`.
 
-        One success at any member is enough, because followers may refuse writes.
+        If followers do not write, one success at any member is enough.
         """
 
-        def missing_calls() -> list[str]:
-            return [call for call in self._missing_calls(self._recorder.operations[since:]) if call in calls]
+        def missing_calls(member: str | None) -> list[str]:
+            counts_all = member is None or not self._settings.followers_write
+            operations = [each for each in self._recorder.operations[since:] if counts_all or each.member == member]
+            return [call for call in self._missing_calls(operations) if call in calls]
 
         def work(client: RecordingClient) -> None:
             for pause in growing_pauses(self._settings.recovery_seconds, first=0.001):
-                if not missing_calls():
+                if not missing_calls(client.member):
                     return
                 with suppress(NoResultError):
                     self._workload.step(client)
@@ -312,10 +316,16 @@ class WorkloadRun:
 
         self._join([self._start(work, client) for client in self._clients])
         # A call that the workload has not made again says nothing about the system.
-        missing = missing_calls()
-        failures = [operation for operation in self._recorder.operations[since:] if operation.call in missing]
-        if failures:
-            note = self._why_no_success(
-                failures[-1].call, f"within {self._settings.recovery_seconds} s after the faults"
-            )
-            self._fail(violation(f"{note.rstrip('.')}. {_SLOW_RECOVERY_ADVICE}", failures[-1]), ServiceNotReadyError)
+        missing_at = {member: missing_calls(member) for member in self._settings.members}
+        failures = [each for each in self._recorder.operations[since:] if each.call in missing_at[str(each.member)]]
+        if not failures:
+            return
+        failure = failures[-1]
+        when = f"within {self._settings.recovery_seconds} s after the faults"
+        if failure.call in missing_calls(None):
+            note = f"{self._why_no_success(failure.call, when).rstrip('.')}. {_SLOW_RECOVERY_ADVICE}"
+        else:
+            error = self._recorder.last_errors[failure.call][str(failure.member)].rstrip(".")
+            note = f"no `{failure.call}` has succeeded at {failure.member} {when}, unlike at other members. "
+            note += f"The last error: {error}. {_FOLLOWER_ADVICE}"
+        self._fail(violation(note, failure), ServiceNotReadyError)

@@ -20,10 +20,16 @@ class WorkloadSettings(NamedTuple):
     seconds: float
     timeout_seconds: float
     recovery_seconds: float
+    followers_write: bool
 
 
 def checked_settings(
-    system: ServiceSystem, members: str | Sequence[str], clients: int | None, **durations: Any
+    system: ServiceSystem,
+    members: str | Sequence[str],
+    clients: int | None,
+    *,
+    followers_write: object,
+    **durations: Any,
 ) -> WorkloadSettings:
     """Return the settings. `durations` are the options in seconds.
 
@@ -43,4 +49,6 @@ def checked_settings(
     for name, seconds in durations.items():
         if type(seconds) not in (int, float) or not 0 < seconds < math.inf:
             raise ArgumentError(f"{WHERE}({name})", f"must be a positive number, not {shown(seconds)}")
-    return WorkloadSettings(peers, clients, **durations)
+    if not isinstance(followers_write, bool):
+        raise ArgumentError(f"{WHERE}(followers_write)", f"must be True or False, not {shown(followers_write)}")
+    return WorkloadSettings(peers, clients, followers_write=followers_write, **durations)

@@ -13,8 +13,9 @@ _MAX_SHOWN: Final = 20
 class Judgement(CheckedStruct, frozen=True):
     """The verdict on a history. It is truthy only for `Pass`, and `str()` explains it.
 
-    A simulated test fails if it reads neither the truth value nor the `outcome`. If there was nothing to judge, reading it
-    rejects the example, as `assume` does. In a property only the truth value does that, so an invariant can compare `outcome`.
+    A simulated test fails if it reads neither the truth value nor the `outcome`, or catches the `assert` of a `Fail`.
+    If there was nothing to judge, reading it rejects the example, as `assume` does.
+    In a property only the truth value does that, so an invariant can compare `outcome`.
 
     Example:
         >>> write = sim.checks.Operation(client="a", call="write", argument=1, start=0, end=1)
@@ -44,7 +45,7 @@ class Judgement(CheckedStruct, frozen=True):
 
     def __bool__(self) -> bool:
         """Tell whether the outcome is `Pass`."""
-        self._read(may_reject=True)
+        self._read(may_reject=True, is_truth_test=True)
         return self.outcome == "Pass"
 
     if not TYPE_CHECKING:  # else a type checker would accept any attribute
@@ -55,8 +56,9 @@ class Judgement(CheckedStruct, frozen=True):
                 self._read(may_reject=not current_results().may_inspect)
             return object.__getattribute__(self, name)
 
-    def _read(self, *, may_reject: bool) -> None:
-        mark_read(self)
+    def _read(self, *, may_reject: bool, is_truth_test: bool = False) -> None:
+        is_violation = object.__getattribute__(self, "outcome") == "Fail"
+        mark_read(self, is_violation=is_violation, is_truth_test=is_truth_test)
         if self.is_vacuous and may_reject and (rejection := current_results().rejection):
             raise rejection(self._full_note())
 
