@@ -142,6 +142,8 @@ class TracerProcess(HelperProcess, TracerConnection):
         UnavailableError: If this machine cannot run executables.
     """
 
+    directory_chars = 0  # guests see no real path
+
     def __init__(self, kept_since_ns: int | None = None) -> None:
         require_platform()
         self._start(f"sys.dont_write_bytecode = {sys.dont_write_bytecode}; {_STARTUP_CODE.format(kept_since_ns)}")

@@ -123,7 +123,8 @@ class EventLog:
 
     def masked(self, value: object) -> str:
         """Return a string without memory addresses, our internals, and the random name of the program's directory."""
-        text = mask_addresses(without_internals(str(value)).replace(self.directory, "."), self._heaps)
+        text = _without_cut_directory(without_internals(str(value)), self.directory)
+        text = mask_addresses(text.replace(self.directory, "."), self._heaps)
         if "..." in text:
             text = _SHORTENED_REPR.sub(lambda match: without_shortened_addresses(match[0]), text)
         return text.encode("utf-8", "backslashreplace").decode()
@@ -132,6 +133,24 @@ class EventLog:
         """Return a masked string for a report, with short paths of modules."""
         text = self.masked(without_shortened_addresses(str(value)))
         return self._path_prefixes.sub("", text) if "/" in text else text
+
+
+def _without_cut_directory(text: str, directory: str) -> str:
+    """Remove what is left of a directory's path where pytest or `reprlib` has cut the middle out of a `repr`.
+
+    The directory's own name is not random, so the end of the path counts only if it is longer than that.
+    """
+    if "..." not in text:
+        return text
+    name = directory.rpartition("/")[2]
+    heads = [directory[:size] for size in range(len(directory) - 1, 1, -1)]
+    tails = [directory[start:] for start in range(1, len(directory) - len(name) - 1)]
+    pieces = text.split("...")
+    for index in range(len(pieces) - 1):
+        before, after = pieces[index : index + 2]
+        pieces[index] = before.removesuffix(next(filter(before.endswith, heads), ""))
+        pieces[index + 1] = after.removeprefix(next(filter(after.startswith, tails), ""))
+    return "...".join(pieces)
 
 
 def _to_plain(value: object, as_text: Callable[[object], str]) -> Any:
