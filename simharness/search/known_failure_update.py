@@ -23,6 +23,7 @@ from simharness.simulator.plugins.external_peers import external_kind
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario
 from simharness.simulator.scenario_files.resolved import read_resolved
 from simharness.support.errors import SimharnessError
+from simharness.support.secret_lookup import revealed
 
 _T = TypeVar("_T")
 
@@ -89,7 +90,7 @@ def read_saved(text: str) -> Scenario:
         OutdatedError: If it is not a scenario of this version.
     """
     try:
-        tables = tomllib.loads(text)
+        tables = revealed(tomllib.loads(text))
         # The file was saved in brief form, which omits a default link, and may give all peers
         # one shared table of their host kind.
         if "default_link" not in tables:

@@ -17,6 +17,9 @@ from simharness.services.result import ServiceResult
 from simharness.simulator.bundle.files import write_file
 from simharness.support.errors import InputError, RefusedError
 from simharness.support.output_directory import ignore_in_git
+from simharness.support.secret_lookup import revealed
+from simharness.support.secret_masks import map_strings
+from simharness.support.secret_sources import known_secrets
 
 _KEPT_STARTS: Final = 20
 """A known failure has a copy of its own, so it can be repeated for longer."""
@@ -83,15 +86,16 @@ class HistoryFile:
         earlier_start = content.starts.pop(seed, History())
         content.starts[seed] = history_of(options) or earlier_start
         kept_starts = dict(list(content.starts.items())[-_KEPT_STARTS:])
+        plain = msgspec.to_builtins(_Content(content.latest.after(fault_list.log), kept_starts))
         try:
-            write_file(self._path, msgspec.json.encode(_Content(content.latest.after(fault_list.log), kept_starts)))
+            write_file(self._path, msgspec.json.encode(map_strings(plain, known_secrets().mask, with_keys=False)))
         except (OSError, InputError, RefusedError):
             self._note(f"the next search cannot resume: {self._display_path} cannot be written")
         ignore_in_git(self._path)
 
     def _read(self) -> _Content:
         try:
-            return msgspec.json.decode(self._path.read_bytes(), type=_Content)
+            return msgspec.convert(revealed(msgspec.json.decode(self._path.read_bytes())), _Content)
         except (FileNotFoundError, NotADirectoryError):
             pass
         except (OSError, ValueError, RecursionError, msgspec.MsgspecError):

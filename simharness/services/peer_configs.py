@@ -26,7 +26,7 @@ from typing import Final, Literal, TypedDict, cast
 
 from simharness.processes.executable.command import objection_to_directory
 from simharness.processes.shared import module_search
-from simharness.processes.shared.env_files import fingerprint, read_variables
+from simharness.processes.shared.env_files import fingerprint
 from simharness.processes.shared.program_events import EXECUTABLE_KIND
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.services.scenario_file.runner_settings import (
@@ -35,6 +35,7 @@ from simharness.services.scenario_file.runner_settings import (
 from simharness.services.shared.commands import COMMAND_PORT
 from simharness.services.shared.service_table import PROJECT_FILES
 from simharness.services.system.definitions import Service, ServiceSystem, as_tuple, service_words
+from simharness.support.env_file import read_variables
 from simharness.support.errors import ArgumentError
 
 _SCRIPT_IN_SHELL: Final = re.compile(r"\A#.*|(?P<python>\bpython3? +)(?P<script>[\w.][\w./-]*\.py)\b")

@@ -37,6 +37,7 @@ from simharness.services.shared.service_table import DJANGO_SETTINGS, ServiceDec
 from simharness.services.system.definitions import Service, ServiceSystem, ServiceTest
 from simharness.simulator.scenario.links import LinkPolicy
 from simharness.simulator.scenario.scenario import MeshDecl, PeerDecl, Scenario
+from simharness.simulator.scenario_files.scenario_secrets import secrets_of_peers
 from simharness.support.errors import ArgumentError, Problem, ScenarioError, UnavailableError
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
@@ -87,6 +88,7 @@ def scenarios_of(
     system = test.system
     resolved = _resolve_test(test)
     peers = _build_peers(system, resolved.configs, runtime or runtime_of(test))
+    secrets_of_peers(peers, test.bound_name())  # before a setup command can print one
     services = services_of(system)
     function = f"{resolved.module}:{test.bound_name()}"
     require_plain_arguments(test, arguments)

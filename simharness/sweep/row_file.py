@@ -15,11 +15,13 @@ import msgspec
 from msgspec.structs import replace
 
 from simharness.simulator.bundle.files import check_writable, read_named, structured_io
+from simharness.simulator.bundle.masking import masked_json
 from simharness.support import canonical_json
 from simharness.support.code_digests import code_digests
 from simharness.support.errors import InputError
 from simharness.support.output_directory import ignore_in_git
 from simharness.support.safe_repr import printable, text_of
+from simharness.support.secret_sources import known_secrets
 from simharness.sweep.target import RowForm, SweepRow
 
 _STDOUT_FD: Final = 1
@@ -136,7 +138,7 @@ class RowFile:
         Raises:
             InputError: If the write fails, for example on a full disk. Earlier rows are not damaged.
         """
-        data = canonical_json.compact(row) + b"\n"
+        data = masked_json(canonical_json.compact(row), known_secrets()) + b"\n"
         if self._size == 0:
             data = _encode_header(self._header) + data
         with structured_io(self.path):

@@ -46,6 +46,7 @@ from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario.scenario import Scenario, mutation_counts
 from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.scenario_secrets import secrets_of
 from simharness.stateful.machine import property_named
 from simharness.stateful.seeded_examples import SEPARATOR, DrawnExample, examples_of
 from simharness.support.code_reference import load_reference
@@ -200,7 +201,8 @@ class ExampleTarget(SweepTarget):
         fails = _is_shown_by_file(row)
         limits = self._example_of(row).limits
         label = from_recording(recording, partial(label_of_run, scenario, KINDS, limits)) if fails else ""
-        text = self.file_header(row, fails=fails, label=label) + emit(scenario, brief=True)
+        header = self.file_header(dict(secrets_of(scenario).mask_fields(row)), fails=fails, label=label)
+        text = header + emit(scenario, brief=True)
         return RunFile(text, mutation_counts(scenario)["mutations"], scenario)
 
 

@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.processes.shared.env_files import read_variables, variables_of
+from simharness.processes.shared.env_files import variables_of
 from simharness.services.peer_configs import _environment
+from simharness.support.env_file import read_variables
 from simharness.support.errors import InputError
 
 TEST = """
@@ -49,6 +50,14 @@ def test_an_error_quotes_no_value(tmp_path: Path, line: str) -> None:
     with pytest.raises(InputError, match="line 2") as raised:
         read_variables(str(file))
     assert "made-up" not in str(raised.value)
+
+
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+def test_the_format(tmp_path: Path, encoding: str, newline: str) -> None:
+    lines = ["A=1 # note", "", "# note", "export B = 'x #y'", 'C="two\\nlines"', "D=${HOME}", "E=", "F='p", "q'"]
+    (file := tmp_path / "local.env").write_text("\n".join(lines), encoding, newline=newline)
+    assert read_variables(str(file)) == {"A": "1", "B": "x #y", "C": "two\nlines", "D": "${HOME}", "E": "", "F": "p\nq"}
 
 
 @pytest.mark.slow

@@ -17,6 +17,7 @@ from simharness.cli.view_files import page_path
 from simharness.report.html.run_page import RunPage
 from simharness.report.story.run_report import RunReport, record_run
 from simharness.simulator.bundle.files import write_file
+from simharness.simulator.bundle.masking import recorded_events_digest
 from simharness.simulator.bundle.reader import Bundle, open_checked
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario_files.loader import load
@@ -103,7 +104,7 @@ def rerun_bundle(bundle: Bundle, kinds: Kinds) -> RunReport:
     scenario = load(bundle.root / "scenario.toml", kinds).scenario
     replay_command = shlex.join(("simharness", "replay", target))
     run_report, digest = record_run(scenario, kinds, replay_command)
-    if digest == bundle.manifest["events_ndjson_sha256"]:
+    if digest == recorded_events_digest(bundle):
         return run_report
 
     if bundle.manifest["termination"]["reason"] == "aborted":

@@ -22,7 +22,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from simharness.processes.executable.command import image_of
-from simharness.processes.executable.set_up_cache import SetupResult, cached_step, digest_of
+from simharness.processes.executable.set_up_cache import SetupResult, cached_step, digest_of, private_cache
 from simharness.processes.executable.tracer_process import TracerProcess, events_of_interrupted_turn, tracer
 from simharness.processes.host.origins import Origins
 from simharness.processes.host.sdk_assertions import interpret_sdk_records
@@ -39,6 +39,7 @@ from simharness.support.errors import OutsideError
 from simharness.support.file_digests import file_digest
 from simharness.support.run_context.progress import LongStep
 from simharness.support.safe_repr import printable
+from simharness.support.secret_sources import known_secrets
 
 _PROCESSES: Final = f"{own_package.PACKAGE}processes/"
 _START_NS: Final = -3_600 * 1_000_000_000
@@ -106,10 +107,19 @@ def image_after(peer: str, config: Mapping[str, Any], boot_for: Callable[[Sequen
         step.image, copies=step.image.copies + files.copies, digest=digest_of((step.image.digest, files.digest))
     )
     step = SetupResult(image, step.end_ns, version)
+    cache_directory = None
+    if boots[base_steps:] and (env_files or _has_secrets(config)):  # a step may write them to its disk
+        cache_directory = private_cache() or tracer().directory / "setup"
+        key = digest_of((key, str(Path.cwd())))  # all projects share that cache
     for index, boot in enumerate(boots[base_steps:], base_steps):
         key = digest_of((key, _key_parts(boot, secret_names)))
-        step = cached_step(key, step.version, partial(run_step, index, boot, step))
+        step = cached_step(key, step.version, partial(run_step, index, boot, step), cache_directory)
     return step.image
+
+
+def _has_secrets(config: Mapping[str, Any]) -> bool:
+    texts = [*config["env"].values(), *(word for command in config["setup"] for word in command)]
+    return any(known_secrets().mask_setting(text) != text for text in texts)
 
 
 def _without_files(inputs: Inputs, files: Sequence[str]) -> Inputs:

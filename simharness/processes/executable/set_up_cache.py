@@ -112,15 +112,27 @@ def digest_of(value: object) -> str:
     return hashlib.sha256(msgspec.json.encode(value)).hexdigest()[:24]
 
 
-def cached_step(key: str, version: str, make: Make) -> SetupResult:
+def private_cache() -> Path | None:
+    """Return the user's own cache, or None if it cannot be created. CI jobs upload `.simharness`, so it holds no secrets."""
+    directory = Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "simharness", "setup")  # noqa: PTH111  # it never raises
+    try:
+        directory.mkdir(parents=True, exist_ok=True)
+        directory.chmod(0o700)
+    except OSError:
+        return None
+    return directory
+
+
+def cached_step(key: str, version: str, make: Make, cache: Path | None = None) -> SetupResult:
     """Return the result of a step, from the cache if possible.
 
     Args:
         key: Identifies this command, the commands before it, and their settings.
         version: The version of the disk from which the step starts.
         make: Runs the step after a cache miss.
+        cache: The directory of the results, if it is not the project's.
     """
-    stem = (_CACHE / key).absolute()
+    stem = ((cache or _CACHE) / key).absolute()
     installed_ns = tuple([path.stat().st_mtime_ns for path in map(Path, _PACKAGES) if path.exists()])
     held = _held_results.get(stem)
     if held is not None and not _is_still_valid(held, version, installed_ns):

@@ -38,6 +38,7 @@ from simharness.processes.protocols.registry import PROTOCOLS, protocol_of
 from simharness.processes.shared.interactions import RequestEffect
 from simharness.processes.shared.statement_origins import StatementOrigin
 from simharness.simulator.engine.call_trace import Message
+from simharness.support.secret_sources import known_secrets
 
 _FLAG_TEXTS: Final = {RST: "resets the connection", SYN: "opens the connection", FIN: "closes the connection"}
 
@@ -156,6 +157,7 @@ class _Stream:
         if not (self.frames or self.shows_only_frames) and decode(self.first_segment, self.decoders) is None:
             # An unknown binary protocol may consist of length-prefixed messages.
             self.frames = cut_frames(bytes(self.data), self.decoders)
+        self._hide_split_secrets()
         for message, start, end, is_retransmission in self._segments:
             assert message.reading is not None
             text, is_minor = self._describe(start, end)
@@ -164,6 +166,14 @@ class _Stream:
                 text=f"again: {text}" if is_retransmission else text,
                 is_minor=is_minor and not is_retransmission and not message.lost,
             )
+
+    def _hide_split_secrets(self) -> None:
+        """Overwrite each secret that spans several writes. Its pieces are shown apart, and may be too short to be masked later."""
+        if self.shows_only_frames or len(self._write_ends) <= 2:  # noqa: PLR2004  # the start, and one write
+            return
+        for start, end, _ in known_secrets().spans(self.data.decode("latin-1")):
+            if bisect_right(self._write_ends, start) < bisect_left(self._write_ends, end):
+                self.data[start:end] = b"*" * (end - start)
 
     def _describe(self, start: int, end: int) -> _Description:
         """Describe the frames that a segment completes, or else the frame that it is part of."""

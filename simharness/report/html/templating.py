@@ -1,7 +1,7 @@
 """Renders every HTML page and SVG picture, with one Jinja environment.
 
 The data of a run may be untrusted. So every value is escaped, and its control and bidirectional
-characters are made visible. All markup belongs in the templates, where this escaping applies.
+characters are made visible. Secrets are masked. All markup belongs in the templates, where this applies.
 """
 
 from functools import cache
@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from simharness.support.safe_repr import printable
+from simharness.support.secret_sources import known_secrets
 
 if TYPE_CHECKING:
     from jinja2 import Environment
@@ -47,4 +48,6 @@ def _environment() -> "Environment":
 
 
 def _printable_text(value: object) -> object:
-    return printable(value) if type(value) is str else value  # the output of a macro is `Markup`, a subclass
+    if type(value) is not str:  # the output of a macro is `Markup`, a subclass
+        return value
+    return printable(known_secrets().mask(value))

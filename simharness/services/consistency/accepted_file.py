@@ -30,6 +30,8 @@ from simharness.services.shared.service_table import ConsistencyTrial
 from simharness.simulator.bundle.files import write_file
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import printable
+from simharness.support.secret_lookup import revealed
+from simharness.support.secret_sources import known_secrets
 
 SUFFIX: Final = ".accepted.toml"
 _HEADER: Final = (
@@ -113,7 +115,7 @@ class AcceptedFindings:
             for title, differences in findings:
                 new = [difference for difference in differences if difference not in present]
                 if new:
-                    additions += f"\n# {printable(title)}\n{self._entries_text(new)}"
+                    additions += f"\n# {printable(known_secrets().mask(title))}\n{self._entries_text(new)}"
                     present += new
                     count += len(new)
             if additions:
@@ -127,7 +129,8 @@ class AcceptedFindings:
 
     def _fields(self, difference: Difference) -> Mapping[str, str]:
         key = "error" if difference.is_error else "difference"
-        return {"test": self.test, "requests": difference.requests, key: difference.subject, "reason": ""}
+        mask = known_secrets().mask_setting
+        return {"test": self.test, "requests": mask(difference.requests), key: mask(difference.subject), "reason": ""}
 
 
 def _read_text(path: Path) -> str:
@@ -141,7 +144,7 @@ def _read_text(path: Path) -> str:
 
 def _parse(path: Path, text: str) -> list[_Entry]:
     try:
-        return msgspec.convert(tomllib.loads(text), _Contents).accepted
+        return msgspec.convert(revealed(tomllib.loads(text)), _Contents).accepted
     except (tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
         rule = (
             f"{error}. Correct the file: each `[[accepted]]` table has `test`, `requests`, "

@@ -7,11 +7,12 @@ string may contain Unicode line separators. Use `open_checked` to verify the man
 
 import hashlib
 import os
+import re
 from collections.abc import Iterator
 from functools import cached_property
 from heapq import merge
 from pathlib import Path
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any, Final, NamedTuple
 
 import msgspec
 
@@ -37,6 +38,11 @@ from simharness.simulator.bundle.manifest import (
 from simharness.simulator.scenario.scenario import ID_RULE, is_valid_id
 from simharness.support.canonical_json import parse
 from simharness.support.errors import InputError, Problem, RefusedError
+from simharness.support.secret_lookup import revealed
+from simharness.support.secret_masks import OPENING
+
+_MASKED: Final = OPENING.encode()
+_STORED_FAIL: Final = re.compile(rb'"outcome"\s*:\s*"Fail"')
 
 
 class EventLine(NamedTuple):
@@ -106,6 +112,10 @@ class Bundle:
             return None
         return convert(self._read_json(VERDICTS), list[dict[str, Any]], str(self.root.joinpath(VERDICTS)))
 
+    def has_fail(self) -> bool:
+        """Tell whether a stored verdict is Fail. A damaged `verdicts.json` counts if it still shows one."""
+        return os.path.lexists(self.root.joinpath(VERDICTS)) and _STORED_FAIL.search(self.read(VERDICTS)) is not None
+
     def lines(self) -> Iterator[bytes]:
         """Yield the event lines, newline included."""
         with structured_io(self.root), open_regular(self.root.joinpath(EVENTS)) as file:
@@ -114,8 +124,8 @@ class Bundle:
                     raise self.malformed(EVENTS, "(size)", f"a line is longer than {MAX_FILE_BYTES} bytes")
                 yield line
 
-    def events(self) -> Iterator[EventLine]:
-        """Yield the events in file order; times never decrease."""
+    def events(self, *, with_secrets: bool = False) -> Iterator[EventLine]:
+        """Yield the events in file order; times never decrease. `with_secrets` reads masked values again, where it can."""
         last_ns = 0
         for number, line in enumerate(self.lines()):
             try:
@@ -125,6 +135,8 @@ class Bundle:
             if at_ns < last_ns:
                 raise self.malformed(EVENTS, f"line {number}", "virtual_time_ns goes back")
             last_ns = at_ns
+            if with_secrets and _MASKED in line:
+                event = revealed(event)
             yield tuple.__new__(EventLine, (number, at_ns, host_id, kind_tag, event))  # skips the slow constructor
 
     def messages(self) -> Iterator[MessageLine]:
@@ -188,6 +200,8 @@ class Bundle:
         return InputError(file=str(self.root.joinpath(path)), field=field, rule=rule)
 
     def _snapshot_hosts(self) -> list[str]:
+        if not os.path.lexists(self.root.joinpath(SNAPSHOTS)) and not self.manifest["snapshot_sha256"]:
+            return []  # Git and many archives drop an empty directory
         names = self._list_directory(SNAPSHOTS)
         for name in names:
             if not is_valid_id(name):

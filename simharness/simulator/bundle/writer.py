@@ -12,6 +12,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, NamedTuple, Self
 
+from msgspec.structs import replace
+
 from simharness.simulator.bundle.event_encoding import encode_line, encode_snapshot
 from simharness.simulator.bundle.external_sort import DEFAULT_LIMIT, LineFile
 from simharness.simulator.bundle.files import replace_directory, structured_io, temporary_directory
@@ -27,6 +29,7 @@ from simharness.simulator.bundle.manifest import (
     manifest,
     sha256_hex,
 )
+from simharness.simulator.bundle.masking import masked_json, masked_record, secrets_of_file
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.engine.call_trace import UNDECODABLE, Message, decoded_content
 from simharness.simulator.engine.execution import Termination
@@ -34,6 +37,7 @@ from simharness.simulator.engine.records import Record, SnapshotRecord
 from simharness.simulator.scenario.scenario import is_valid_id
 from simharness.support import canonical_json
 from simharness.support.canonical_json import pretty
+from simharness.support.errors import InputError
 from simharness.support.safe_repr import shown
 from simharness.support.units import U64_MAX
 
@@ -47,7 +51,7 @@ class BundleWriter:
 
     Args:
         final: The path of the bundle.
-        scenario_toml: The resolved scenario.
+        scenario_toml: The resolved scenario. The bundle holds its secrets only as references.
         facts: Facts about the run for the manifest.
         keep_partial: Keep the written records if the run is aborted.
         memory_limit: The maximum number of event lines in memory.
@@ -69,6 +73,7 @@ class BundleWriter:
         self._facts = facts
         self._keep_partial = keep_partial
         self._scenario_toml = scenario_toml.encode()
+        self._secrets = secrets_of_file(scenario_toml)
         check_bundle_output(final)
         with structured_io(final), ExitStack() as cleanup:
             temporary = cleanup.enter_context(temporary_directory(final))
@@ -92,6 +97,8 @@ class BundleWriter:
             EngineAbort: `unwritable-event` or `unwritable-snapshot`, if a host's JSON cannot be written to a bundle.
             InputError: If the operating system refuses a write.
         """
+        if self._secrets:
+            record = masked_record(record, self._secrets)
         try:
             if type(record) is SnapshotRecord:
                 self._snapshots.add(record)
@@ -125,6 +132,7 @@ class BundleWriter:
         with structured_io(self._final), ExitStack() as cleanup:
             # The files can be completed only once, so `__exit__` must not try again after an error.
             cleanup.callback(self.abandon)
+            termination = replace(termination, detail=self._secrets.mask(termination.detail))
             build_manifest = partial(
                 manifest,
                 self._facts,
@@ -143,13 +151,27 @@ class BundleWriter:
                     facts = build_manifest(termination=self._aborted_by(error), finalize_received=False)
                     self._partial.joinpath(MANIFEST).write_bytes(pretty(facts))
                     self._partial.joinpath(VERDICTS).unlink(missing_ok=True)
-                    replace_directory(self._partial, self._final, check_bundle_output)
+                    replace_directory(self._partial, self._final, self._check_replaceable)
                 raise
-            replace_directory(self._partial, self._final, check_bundle_output)
+            replace_directory(self._partial, self._final, self._check_replaceable)
         return self._final
 
+    def _check_replaceable(self, final: Path) -> None:
+        """Refuse to replace the failing bundle in a failure's folder by a run that does not fail."""
+        check_bundle_output(final)
+        is_in_failure_folder = final.name == "bundle" and final.with_name("report.md").exists()
+        if (
+            is_in_failure_folder
+            and final.is_dir()
+            and Bundle(final).has_fail()
+            and not Bundle(self._partial).has_fail()
+        ):
+            rule = "holds the evidence of a failure, and this run does not fail. Name another directory"
+            raise InputError(file=str(final), field="out", rule=rule)
+
     def _aborted_by(self, error: BaseException) -> Termination:
-        return Termination(reason="aborted", at_ns=self._events.latest_ns, detail=f"{type(error).__name__}: {error}")
+        detail = self._secrets.mask(f"{type(error).__name__}: {error}")
+        return Termination(reason="aborted", at_ns=self._events.latest_ns, detail=detail)
 
     def _write_messages(self) -> str | None:
         """Write the messages of the run, if there are any to write. Return the hash of the file."""
@@ -158,7 +180,8 @@ class BundleWriter:
             return None
         digest = hashlib.sha256()
         with self._partial.joinpath(MESSAGES).open("wb") as file:
-            for line in lines:
+            for unmasked_line in lines:
+                line = masked_json(unmasked_line.rstrip(b"\n"), self._secrets) + b"\n"
                 digest.update(line)
                 file.write(line)
         return digest.hexdigest()

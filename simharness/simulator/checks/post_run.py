@@ -4,9 +4,11 @@ These verdicts are authoritative, unlike those computed during the run (§10.2, 
 come from an untrusted source, so evaluating it must not run any code that the bundle supplies.
 """
 
+from collections.abc import Sequence
 from typing import Final
 
 from simharness.simulator.bundle.manifest import EVENTS, SCENARIO
+from simharness.simulator.bundle.masking import secrets_of_file
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.checks.checker import CheckerError
 from simharness.simulator.checks.evaluation import Evaluation
@@ -18,6 +20,7 @@ from simharness.simulator.scenario_files.resolved import read_resolved
 from simharness.support.canonical_json import pretty
 from simharness.support.code_reference import may_run_code_in
 from simharness.support.safe_repr import describe_exception
+from simharness.support.secret_lookup import revealed
 
 _MALFORMED_RECORD_ERRORS: Final = (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError)
 """The errors of a check that reads a field of an unexpected type."""
@@ -37,7 +40,7 @@ def evaluate(bundle: Bundle, *, is_own: bool = False) -> tuple[Verdict, ...]:
     evaluation = None
     try:
         evaluation = Evaluation(scenario)
-        evaluation.feed(bundle.events(), snapshots, lambda file: file.snapshot)
+        evaluation.feed(bundle.events(with_secrets=True), snapshots, lambda file: revealed(file.snapshot))
         evaluation.router.close(termination["at_ns"], cut=termination["reason"] != "duration")
     except (CheckerError, *_MALFORMED_RECORD_ERRORS) as error:
         if not isinstance(error, CheckerError):
@@ -58,8 +61,14 @@ def write_verdicts(bundle: Bundle, *, is_own: bool = False) -> tuple[Verdict, ..
         InputError: If the bundle is malformed or cannot be written.
     """
     verdicts = evaluate(bundle, is_own=is_own)
-    bundle.put_verdicts(pretty([verdict.as_json() for verdict in verdicts]))
+    bundle.put_verdicts(stored_form(verdicts, bundle))
     return verdicts
+
+
+def stored_form(verdicts: Sequence[Verdict], bundle: Bundle) -> bytes:
+    """Return the `verdicts.json` for some verdicts about a bundle."""
+    secrets = secrets_of_file(bundle.scenario_text)
+    return pretty([secrets.mask_fields(verdict.as_json()) for verdict in verdicts])
 
 
 def _read_scenario(bundle: Bundle, *, is_own: bool) -> Scenario:

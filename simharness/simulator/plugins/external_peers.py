@@ -3,11 +3,12 @@
 Only plugins provide such host kinds. So these functions never import a user's code, and are safe for an untrusted bundle.
 """
 
+from collections.abc import Iterable
 from functools import cache
 
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.plugins.registry import Kinds, plugin_of_kind
-from simharness.simulator.scenario.scenario import Scenario
+from simharness.simulator.scenario.scenario import PeerDecl, Scenario
 
 
 @cache
@@ -32,9 +33,15 @@ def may_use_snapshots(scenario: Scenario) -> bool:
     return any(kind.has_snapshots for peer in scenario.peers if (kind := external_kind(peer.kind)))
 
 
+def env_files_of(peers: Iterable[PeerDecl]) -> list[str]:
+    """Return the paths of the files of variables that some peers read."""
+    paths = [path for peer in peers if (kind := external_kind(peer.kind)) for path in kind.env_files(peer.kind_config)]
+    return list(dict.fromkeys(paths))
+
+
 def may_have_secrets(scenario: Scenario) -> bool:
-    """Tell whether a failure message may quote a secret. It must then stay out of files that get committed."""
-    return any(kind.has_secrets(peer.kind_config) for peer in scenario.peers if (kind := external_kind(peer.kind)))
+    """Tell whether failure messages must stay out of files that get committed. Masks miss a value derived from a secret."""
+    return bool(env_files_of(scenario.peers))
 
 
 def changed_inputs(scenario: Scenario) -> list[str]:

@@ -18,12 +18,14 @@ from simharness.simulator.plugins.external_peers import external_kind
 from simharness.simulator.scenario.mutations import as_table
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario
 from simharness.simulator.scenario.triggers import Triggered
+from simharness.simulator.scenario_files.scenario_secrets import secrets_of
+from simharness.support.secret_masks import map_strings
 
 _ALWAYS_WRITTEN: Final = ("at_ns", "preserve_state", "queue_discipline")
 
 
 def emit(scenario: Scenario, *, brief: bool = False) -> str:
-    """Return the scenario as TOML text; equal scenarios give equal text.
+    """Return the scenario as TOML text; equal scenarios give equal text. A secret becomes a reference, which loading resolves.
 
     `brief` shortens the text for human readers. It omits the defaults in `[default_link]`, and
     writes the settings only once if all peers are external and have the same ones.
@@ -35,7 +37,12 @@ def emit(scenario: Scenario, *, brief: bool = False) -> str:
         if link == {"occupancy": "wire"}:  # the default without the table
             del document["default_link"]
         _share_config(document, scenario)
-    return tomli_w.dumps(document)
+    text = tomli_w.dumps(document)
+    secrets = secrets_of(scenario)
+    # The search of the text saves a pass over every string. An escape could hide a secret from it.
+    if "\\" in text or secrets.mask_setting(text) != text:
+        return tomli_w.dumps(map_strings(document, secrets.mask_setting, with_keys=False))
+    return text
 
 
 def _share_config(document: dict[str, Any], scenario: Scenario) -> None:

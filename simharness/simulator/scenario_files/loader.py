@@ -15,6 +15,7 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.build import Reconfigure, build
 from simharness.simulator.scenario_files.merged_tables import merge
 from simharness.simulator.scenario_files.peer_groups import tables_in
+from simharness.simulator.scenario_files.scenario_secrets import secrets_of
 from simharness.simulator.scenario_files.source_files import (
     EXTENDS,
     SourceFile,
@@ -114,9 +115,11 @@ def _merge_and_build(
             document = merge(chain, tables_in(chain, kinds))
             if seed is not None:
                 document.override("seed", seed, "(option)")
-            return build(document, kinds, reconfigure)
+            scenario = build(document, kinds, reconfigure)
     except RecursionError:
         raise refuse(chain[0].name, "(root)", "nested too deeply") from None
+    secrets_of(scenario)  # before a run can print one
+    return scenario
 
 
 def _with_module_folder(problem: Problem, file: str) -> Problem:

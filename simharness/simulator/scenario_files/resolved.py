@@ -23,6 +23,7 @@ from simharness.simulator.scenario_files.schema import by_reference
 from simharness.support.canonical_json import unwritable
 from simharness.support.errors import InputError
 from simharness.support.safe_repr import shown
+from simharness.support.secret_lookup import revealed
 
 
 class _Tick(msgspec.Struct, frozen=True):
@@ -50,13 +51,13 @@ class _ResolvedFile(msgspec.Struct):
 
 
 def read_resolved(text: str) -> Scenario:
-    """Return the scenario that `emit` wrote.
+    """Return the scenario that `emit` wrote. The reference to a secret stays if its variable is missing.
 
     Raises:
         ValueError: If the text is not TOML or not such a scenario; one line says why.
     """
     try:
-        document = msgspec.convert(tomllib.loads(text), _ResolvedFile)
+        document = msgspec.convert(revealed(tomllib.loads(text)), _ResolvedFile)
     except RecursionError:
         raise ValueError("nested too deeply") from None
     test, peers = None, document.peers

@@ -15,6 +15,8 @@ from typing import Any, Final, NamedTuple
 from simharness.simulator.scenario_files.error_text import first_line, key_shown, quote_text, type_word, unknown
 from simharness.support.errors import Problem, ScenarioError
 from simharness.support.safe_repr import printable
+from simharness.support.secret_lookup import revealed
+from simharness.support.secret_masks import OPENING
 
 MAX_FILE_BYTES: Final = 64 * 2**20
 """Largest scenario file that is read."""
@@ -86,6 +88,7 @@ def parse(text: str, name: str) -> dict[str, Any]:
 
     Raises:
         ScenarioError: Field `(root)`, with the first line of the parser's message. Also for text without any key.
+            Field `(secret)`, if it refers to a variable that is missing.
     """
     if text.startswith("\ufeff"):
         raise refuse(name, "(root)", "starts with a UTF-8 byte order mark (BOM); save the file without one")
@@ -103,7 +106,16 @@ def parse(text: str, name: str) -> dict[str, Any]:
         raise refuse(name, "(root)", f"nested too deeply: more than {_MAX_DEPTH} levels")
     if not table:
         raise refuse(name, "(root)", "has no keys; a scenario needs at least name, seed, duration_ns and peers")
-    return table
+    return _with_secrets(table, name) if OPENING in text else table
+
+
+def _with_secrets(table: dict[str, Any], name: str) -> dict[str, Any]:
+    """Read the secrets again that a saved file refers to."""
+    missing: list[str] = []
+    complete: dict[str, Any] = revealed(table, missing)
+    if missing:
+        raise ScenarioError(Problem(name, "(secret)", printable(rule)) for rule in dict.fromkeys(missing))
+    return complete
 
 
 def _is_too_deep(table: dict[str, Any]) -> bool:

@@ -1,0 +1,40 @@
+"""A plugin that masks the secrets in the report of a search or a scenario file, before any other plugin reads it.
+
+The terminal, JUnit, `--sim-json` and the controller of pytest-xdist all get their text from that report.
+"""
+
+from collections.abc import Generator
+
+import pytest
+
+from simharness.pytest_plugin.collect import ScenarioItem
+from simharness.pytest_plugin.reports import as_longrepr
+from simharness.pytest_plugin.session_state import IS_SEARCH, RECORDS_ATTRIBUTE
+from simharness.support.secret_masks import map_strings
+from simharness.support.secret_sources import known_secrets
+
+_HAS_SEARCHED = pytest.StashKey[bool]()
+"""Only the report of the call has the records, but that of the teardown repeats its output."""
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Mask the failure, the captured output and the records."""
+    report = yield
+    if hasattr(report, RECORDS_ATTRIBUTE):
+        item.stash[_HAS_SEARCHED] = True
+    if not (_HAS_SEARCHED in item.stash or IS_SEARCH in item.stash or isinstance(item, ScenarioItem)):
+        return report
+
+    mask = known_secrets().mask
+    report.sections = [(title, mask(text)) for title, text in report.sections]
+    if hasattr(report, RECORDS_ATTRIBUTE):
+        setattr(report, RECORDS_ATTRIBUTE, map_strings(getattr(report, RECORDS_ATTRIBUTE), mask, with_keys=False))
+    if isinstance(report.longrepr, tuple):
+        path, line, reason = report.longrepr
+        report.longrepr = (path, line, mask(reason))
+    elif isinstance(report.longrepr, str):
+        report.longrepr = mask(report.longrepr)
+    elif report.longrepr is not None and (text := mask(str(report.longrepr))) != str(report.longrepr):
+        report.longrepr = as_longrepr(text, report.location)
+    return report
