@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 from itertools import islice, zip_longest
 from typing import NamedTuple
 
+from simharness.simulator.bundle.digest import comparable_verdicts
 from simharness.simulator.bundle.manifest import EVENTS, VERDICTS
 from simharness.simulator.bundle.reader import Bundle
 
@@ -73,8 +74,10 @@ def _line_with_context(line: bytes | None, following: Iterator[bytes], context: 
 
 
 def _file_lines(bundle: Bundle, path: str) -> Iterator[bytes]:
-    present = os.path.lexists(bundle.root.joinpath(path))
-    return iter(bundle.read(path).splitlines(keepends=True) if present else ())
+    data = bundle.read(path) if os.path.lexists(bundle.root.joinpath(path)) else b""
+    if path == VERDICTS:
+        data = comparable_verdicts(data)
+    return iter(data.splitlines(keepends=True))
 
 
 def _decode_lines(lines: Iterable[bytes]) -> tuple[str, ...]:

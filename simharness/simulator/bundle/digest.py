@@ -5,6 +5,7 @@
 
 import hashlib
 import os
+import re
 from collections.abc import Iterable, Iterator
 from itertools import repeat
 from pathlib import Path
@@ -16,6 +17,7 @@ from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.engine.records import Record, SnapshotRecord
 
 _READ_BYTES = 2**20
+_ASSERTION_MESSAGE = re.compile(rb"AssertionError: .{0,2000}( \([^()\n]{1,255}, line \d+\))")
 
 
 def event_sort_key(record: Record) -> tuple[int, int]:
@@ -45,11 +47,19 @@ def bundle_digest(root: Path) -> str:
     The manifest is left out, because equal runs may differ in version and architecture.
     """
     digest = hashlib.sha256()
-    paths = [EVENTS, *Bundle(root).snapshot_paths()]
-    if os.path.lexists(root.joinpath(VERDICTS)):
-        paths.append(VERDICTS)
-    for path in paths:
+    bundle = Bundle(root)
+    for path in (EVENTS, *bundle.snapshot_paths()):
         with structured_io(root), open_regular(root.joinpath(path)) as file:
             while block := file.read(_READ_BYTES):
                 digest.update(block)
+    if os.path.lexists(root.joinpath(VERDICTS)):
+        digest.update(comparable_verdicts(bundle.read(VERDICTS)))
     return digest.hexdigest()
+
+
+def comparable_verdicts(data: bytes) -> bytes:
+    """Return a `verdicts.json` without the messages of `AssertionError`s. Their files and lines stay.
+
+    pytest rewrites an `assert` to explain its values, so the message depends on which command ran the code.
+    """
+    return _ASSERTION_MESSAGE.sub(rb"AssertionError\1", data)

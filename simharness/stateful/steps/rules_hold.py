@@ -34,7 +34,7 @@ from simharness.stateful.steps.replay import replay
 from simharness.support.code_reference import load_reference, reference_of
 from simharness.support.errors import ArgumentError, InputError
 from simharness.support.process_state import side_effects_limited
-from simharness.support.safe_repr import describe_exception, responsible_frame, shown
+from simharness.support.safe_repr import describe_exception, failed_statement, shown
 
 _REWRITE: Final = "Run the property again, and let it write a new file"
 _INJECTED_LINE: Final = re.compile(r"(\d{1,20}): (\S.*)")
@@ -189,7 +189,7 @@ class _StepsChecker(Checker):
             self._judge_error(result.error, result.steps[-1], original, end_ns)
 
     def _judge_error(self, raised: StepError, step: Step, original: ErrorSignature | None, end_ns: int) -> None:
-        frame = responsible_frame(raised.error)
+        frame = failed_statement(raised.error)
         code = f": {frame.line}" if frame and frame.line else ""
         self.note = f"{raised.function} raised {describe_exception(raised.error)}{code}"
 
