@@ -93,7 +93,7 @@ def test_eval_says_when_verdicts_change(simharness: Terminal) -> None:
     said = simharness("eval", bundle)
     assert "differ" not in said.out
     assert file.read_bytes() == right
-    file.write_bytes(right.replace(b'"Pass"', b'"Fail"'))
+    file.write_bytes(right.replace(b'"Pass"', b'"Inconclusive"'))
     said = simharness("eval", bundle)
     assert said.code == 0
     assert "the verdicts differ from the old ones in the bundle" in said.out
@@ -101,6 +101,16 @@ def test_eval_says_when_verdicts_change(simharness: Terminal) -> None:
     file.unlink()
     assert simharness("eval", bundle, "--json").json["changed"] is False
     assert file.read_bytes() == right
+
+
+@pytest.mark.parametrize("end", [None, -3], ids=["whole", "damaged"])
+def test_eval_keeps_a_stored_fail(simharness: Terminal, end: int | None) -> None:
+    """The check that gave it may have been weakened since."""
+    file = simharness.directory.joinpath(simharness.bundle("x", HOLDS), "verdicts.json")
+    stored = file.read_bytes().replace(b'"Pass"', b'"Fail"')[:end]
+    file.write_bytes(stored)
+    said = simharness("eval", "x")
+    assert (said.code, "records a Fail" in said.err, file.read_bytes()) == (2, True, stored)
 
 
 @pytest.mark.parametrize("broken", [b"[1", b"", b"{}", b"\xff", None])
