@@ -95,6 +95,9 @@ def restrict_writes(paths: tuple[str, ...]) -> None:
 
     Newer kernels also deny TCP connections, and signals to outside processes. This is best effort: without
     a usable Landlock it does nothing, and only the other containment layers apply.
+
+    Raises:
+        OSError: If the kernel has Landlock, but refuses to apply it.
     """
     version = landlock_version()
     if version < _MIN_LANDLOCK:
@@ -108,6 +111,7 @@ def restrict_writes(paths: tuple[str, ...]) -> None:
         _SCOPES if version >= _SCOPES_SINCE else 0,
     )
     ruleset = _system_call("landlock_create_ruleset", attributes, len(attributes), 0)
+    _require_success(ruleset)
     for path in (*paths, *DEVICES, "/proc/self"):
         with suppress(OSError):  # a machine may lack a device
             descriptor = open_descriptor(path, os.O_PATH)
@@ -116,8 +120,13 @@ def restrict_writes(paths: tuple[str, ...]) -> None:
             _system_call("landlock_add_rule", ruleset, _LANDLOCK_RULE_PATH_BENEATH, rule, 0)
             os.close(descriptor)
     prctl(_PR_SET_NO_NEW_PRIVS, 1)
-    _system_call("landlock_restrict_self", ruleset, 0)
+    _require_success(_system_call("landlock_restrict_self", ruleset, 0))
     os.close(ruleset)
+
+
+def _require_success(result: int) -> None:
+    if result < 0:
+        raise OSError(errno.EPERM, "Landlock cannot confine this process, although the kernel has it")
 
 
 def load_argument(index: int) -> Instruction:
