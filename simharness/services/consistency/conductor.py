@@ -60,6 +60,8 @@ MAX_READS: Final = 4
 _READS_AFTER_A_CHANGE: Final = 2
 """A state that has only become allowed during the reads may change again."""
 _FRAME: Final = re.compile(r'File ".+", line \d+')
+_VALUE: Final = re.compile(r"(?<![\w-])(?:[\w-]*\d|[A-Za-z]{16}|[a-z]*[A-Z]{2,}[a-z])[\w-]*")
+"""An id, a time or a token in a message. These differ between runs that fail for the same reason."""
 
 
 @dataclass(kw_only=True)
@@ -85,6 +87,8 @@ class TrialConductor:
     """Whether the scenario asks for a trial. It must not pass without one."""
     has_broken_request: bool = False
     """Whether a request is refused or has no effect, as after a failed login. The trial then must not pass as fixed."""
+    untried_points: int = 0
+    """If the saved fault point is gone: at how many of the others the trial has not run. The bug may be at one of them."""
 
     def __post_init__(self) -> None:
         self._recorder = RequestRecorder(self.cut_at)
@@ -207,7 +211,9 @@ class TrialConductor:
         return subject if subject in self.oracle.accepted_errors else None
 
     def _review_service_error(self, peer: str, event: Mapping[str, Any]) -> Mapping[str, Any]:
-        error = UnhandledError(event["signature"], tuple(_FRAME.findall(event.get("traceback", ""))))
+        frames = tuple(_FRAME.findall(event.get("traceback", "")))
+        first_line, _, _ = event.get("error", "").partition("\n")
+        error = UnhandledError(event["signature"], frames, _VALUE.sub("*", first_line))
         self._seen.errors.append(error)
         if self.oracle and error in self.oracle.errors:
             return {**event, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.ALSO_SERIAL.value}
@@ -222,6 +228,10 @@ class TrialConductor:
             return f"the test no longer sends these requests inside `{CHECK}`"
         if self.has_broken_request and not self._new_errors:
             return f"these requests no longer change the state. They answered {self._seen.last.statuses}"
+        if self.untried_points and not self._new_errors:
+            return (
+                f"the point of its fault is gone, and {self.untried_points} others were not tried. Run the test again"
+            )
         return ""
 
     def is_race(self) -> bool:

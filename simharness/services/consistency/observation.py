@@ -18,6 +18,8 @@ class UnhandledError(NamedTuple):
 
     signature: str
     frames: tuple[str, ...]
+    message: str
+    """Its first line, without values. One statement can fail for several reasons, such as two constraints."""
 
 
 class Visit(NamedTuple):

@@ -50,8 +50,12 @@ def prepare(runs: SerialRuns, trial: ConsistencyTrial) -> Prepared:
     if trial.names:  # editing the test shifts the positions, so names take precedence
         position_by_name = {name: position for position, name in runs.names.items()}
         trial = replace(trial, requests=tuple([position_by_name[name] for name in trial.names]))
-    point = None if trial.fault is None else _find_point(runs, trial, trial.fault)
-    return _prepare_at(runs, trial, point)
+    if trial.fault is None:
+        return _prepare_at(runs, trial, None)
+    point, untried_points = _find_point(runs, trial, trial.fault)
+    prepared = _prepare_at(runs, trial, point)
+    prepared.conductor.untried_points = untried_points
+    return prepared
 
 
 def _test_has_requests(runs: SerialRuns, trial: ConsistencyTrial) -> bool:
@@ -61,10 +65,11 @@ def _test_has_requests(runs: SerialRuns, trial: ConsistencyTrial) -> bool:
     return set(trial.requests).issubset(runs.names.keys())
 
 
-def _find_point(runs: SerialRuns, trial: ConsistencyTrial, saved: TrialFault) -> TrialPoint | None:
+def _find_point(runs: SerialRuns, trial: ConsistencyTrial, saved: TrialFault) -> tuple[TrialPoint | None, int]:
     """Return the point of a saved fault in the current code, or None if the request has no points of that kind.
 
     If the exact point is gone, run the trial at the nearest points, and prefer the first at which it fails.
+    The second result counts the points to which the bug may have moved unnoticed.
     """
     order = Order.of_trial(trial)
     points = hold_points(runs, order, saved.kind) if trial.is_race else fault_points(runs, order.start, saved.kind)
@@ -72,14 +77,14 @@ def _find_point(runs: SerialRuns, trial: ConsistencyTrial, saved: TrialFault) ->
         # The effect of a fault depends on the writes before it, so reordering them moves the point too.
         is_reordered = not trial.is_race and point.fault.write != saved.write
         if point.fault.is_at_point_of(saved) and not is_reordered:
-            return point
+            return point, 0
 
     # An edit has changed the statements, and may only have moved the bug.
     nearest = sorted(points, key=lambda point: _distance(point, saved))[:_MAX_MOVED_POINTS]
     for point in nearest:
         if _fails_at(runs, trial, point):
-            return point
-    return nearest[0] if nearest else None
+            return point, 0
+    return (nearest[0] if nearest else None), len(points) - len(nearest)
 
 
 def _distance(point: TrialPoint, saved: TrialFault) -> tuple[bool, bool, int]:

@@ -1,6 +1,7 @@
 """The report of a trial, from data alone."""
 
 import re
+from unittest import mock
 
 import pytest
 
@@ -10,6 +11,7 @@ from simharness.processes.shared.interactions import Interaction, RequestEffect,
 from simharness.processes.shared.program_events import Excuse
 from simharness.processes.shared.statement_origins import CodeLine, StatementOrigin
 from simharness.report.story.short_text import height
+from simharness.services.consistency import trials
 from simharness.services.consistency.conductor import TrialConductor
 from simharness.services.consistency.findings.diagnosis import cause_of
 from simharness.services.consistency.findings.difference_table import brief_table_lines
@@ -20,6 +22,8 @@ from simharness.services.consistency.findings.trial_log import TrialLog, calls_o
 from simharness.services.consistency.findings.trial_report import TrialReport
 from simharness.services.consistency.formats import RowDifference
 from simharness.services.consistency.oracle import Oracle
+from simharness.services.consistency.serial_runs import Prepared
+from simharness.services.shared.service_table import ConsistencyTrial, TrialFault
 from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED
 from simharness.simulator.scenario.checks import Event
 from tests.services.consistency.trial_scripts import PAIR, changed, finding, race
@@ -196,10 +200,15 @@ def test_the_cut_off_is_not_an_ignored_error():
     assert not ignored_errors([("test", {"kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.CUT_OFF.value})])
 
 
-def test_a_serial_error_excuses_no_other_caller_of_its_line():
-    def failure(caller, row):
+def test_a_serial_error_excuses_no_other_caller_of_its_line_and_no_other_reason():
+    def failure(caller, row, reason="no such row"):
         text = f'  File "app.py", line {caller}, in view\n  File "app.py", line 2, in query\nKeyError: {row}'
-        return {"kind": "ProgramFailed", "signature": "KeyError at app.py:2", "traceback": text}
+        return {
+            "kind": "ProgramFailed",
+            "signature": "KeyError at app.py:2",
+            "traceback": text,
+            "error": f"{reason}: {row}",
+        }
 
     serial, trial = TrialConductor(), TrialConductor()
     serial._recorder.has_cut = trial._recorder.has_cut = True
@@ -207,3 +216,16 @@ def test_a_serial_error_excuses_no_other_caller_of_its_line():
     trial.oracle = Oracle(title="", names=[], errors=serial.observation([]).errors)
     assert trial.review("web", failure(10, row=2))["excuse"] == Excuse.ALSO_SERIAL
     assert "excuse" not in trial.review("web", failure(11, row=1))
+    assert "excuse" not in trial.review("web", failure(10, row=1, reason="no such owner"))
+
+
+@pytest.mark.parametrize(("count", "kind"), [(12, "TestReturned"), (13, "TestRejected")])
+def test_a_trial_whose_point_is_gone_passes_only_after_all_others(count, kind):
+    saved = TrialFault(kind="crash", site=Site.of_line("web", "gone"))
+    points = [mock.Mock(**{"fault.is_at_point_of.return_value": False, "fault.write": 1}) for _ in range(count)]
+    prepared = Prepared(TrialConductor())
+    stubs = {"fault_points": lambda *_: points, "_fails_at": lambda *_: False, "_prepare_at": lambda *_: prepared}
+    runs = mock.Mock(names={1: "pay"}, **{"baseline.failure": ""})
+    with mock.patch.multiple(trials, **stubs):
+        conductor = trials.prepare(runs, ConsistencyTrial(requests=(1,), fault=saved)).conductor
+    assert conductor.review("test", {"kind": "TestReturned"})["kind"] == kind
