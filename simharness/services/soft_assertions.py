@@ -21,14 +21,8 @@ from typing import Any, Final
 
 from simharness.processes.shared.frames import SourceLine, set_project
 from simharness.support.errors import ArgumentError
-from simharness.support.project import project_packages
+from simharness.support.project import VERDICT_HOOKS, project_packages
 
-_VERDICT_HOOKS: Final = (
-    "pytest_runtest_call",
-    "pytest_runtest_makereport",
-    "pytest_pyfunc_call",
-    "pytest_runtest_teardown",
-)
 _REQUIRES_PYTEST: Final = re.compile(r"pytest(?![\w.-])(?!.*extra)")
 """Matches a mandatory dependency on pytest. Libraries that merely include a plugin, like anyio, have none."""
 
@@ -48,19 +42,36 @@ def verdict_plugin_among(modules: Collection[str]) -> str:
     for entry in entry_points(group="pytest11"):
         if entry.module.partition(".")[0] in packages and entry.dist is not None:
             needs_pytest = any(map(_REQUIRES_PYTEST.match, entry.dist.requires or ()))
-            if needs_pytest and any(hasattr(entry.load(), hook) for hook in _VERDICT_HOOKS):
+            if needs_pytest and any(hasattr(entry.load(), hook) for hook in VERDICT_HOOKS):
                 return entry.dist.name
     return ""
+
+
+def project_functions_used_by(function: object) -> list[FunctionType]:
+    """Return the functions of the project that a function may call, and the function itself if it is one."""
+    return [value for value in _used_by(function) if isinstance(value, FunctionType) and _is_project_function(value)]
 
 
 def _modules_used_by(function: object) -> Iterator[str]:
     """Yield the names of the modules that a function may use, directly or through the project's code.
 
-    This is a graph search over live objects. A wrapper leads to its function, an instance to its
-    class, a class to its bases and members, and a project function to everything that it names.
-
     Bytecode keeps imported modules in the same table as other names, so some results are not
     modules.
+    """
+    for value in _used_by(function):
+        if isinstance(value, type):
+            yield str(value.__module__)
+        else:
+            yield _module_of(value)
+            if _is_project_function(value) or value is function:
+                yield from _names_in(value.__code__)  # including the names that it imports
+
+
+def _used_by(function: object) -> Iterator[type | FunctionType]:
+    """Yield the classes and functions that a function may use.
+
+    This is a graph search over live objects. A wrapper leads to its function, an instance to its
+    class, a class to its bases and members, and a project function to everything that it names.
     """
     pending: list[Any] = [function]
     seen: set[object] = set()
@@ -74,16 +85,14 @@ def _modules_used_by(function: object) -> Iterator[str]:
             pending.append(type(value))
         elif value not in seen:
             seen.add(value)
+            yield value
             if isinstance(value, type):
-                yield str(value.__module__)
                 pending += [*value.__bases__, *vars(value).values()]
             else:
-                yield _module_of(value)
                 pending.append(inspect.unwrap(value))
                 # Of a library's function, only the module counts. We do not read its body.
                 if _is_project_function(value) or value is function:
                     names = _names_in(value.__code__)
-                    yield from names  # including the names that it imports
                     pending += [*(value.__defaults__ or ()), *_values_of(names, value)]
 
 

@@ -22,6 +22,13 @@ import msgspec
 
 _SITE_FOLDERS: Final = ("site-packages", "dist-packages")
 _BUILD_FILES: Final = ("pyproject.toml", "setup.py", "setup.cfg")
+VERDICT_HOOKS: Final = (
+    "pytest_runtest_call",
+    "pytest_runtest_makereport",
+    "pytest_pyfunc_call",
+    "pytest_runtest_teardown",
+)
+"""The hooks with which a project or a plugin can change the verdict of a test under pytest."""
 
 
 def installed_module(file: str) -> str | None:

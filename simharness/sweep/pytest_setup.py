@@ -1,6 +1,6 @@
 """Detects set-up code that pytest would run implicitly around a test.
 
-That means autouse fixtures, `usefixtures` marks, and xunit-style functions such as `setup_module`.
+That means autouse fixtures, `usefixtures` marks, xunit-style functions such as `setup_module`, and hooks that can change a verdict.
 `simharness sweep` runs a test without pytest, so it skips this code and may test something other than
 what pytest would. `scenario_targets.py` therefore does not let such a sweep count as a Pass.
 """
@@ -11,10 +11,12 @@ from typing import Any, Final
 from unittest import TestCase
 
 from simharness.support.code_reference import load_reference
+from simharness.support.project import VERDICT_HOOKS
 
 _SETUP_FUNCTIONS: Final = (
     *(f"{step}_{scope}" for step in ("setup", "teardown") for scope in ("module", "function", "class", "method")),
     *(f"{step}{scope}" for step in ("setUp", "tearDown") for scope in ("", "Module", "Class")),
+    *VERDICT_HOOKS,
 )
 _FIXTURE_MARKERS: Final = ("_fixture_function_marker", "_pytestfixturefunction")
 """Where pytest stores the arguments of `fixture`, from version 8.4 on and before it. It has no public way to read them."""

@@ -237,6 +237,18 @@ class FileTarget(ExampleTarget):
         return DrawnExample(replace(self._scenario, seed=seed))
 
 
+_PYTEST_FILES: Final = (
+    "pytest.toml",
+    ".pytest.toml",
+    "pytest.ini",
+    ".pytest.ini",
+    "pyproject.toml",
+    "tox.ini",
+    "setup.cfg",
+)
+"""pytest reads no `conftest.py` above the folder that has one of these."""
+
+
 class LoadedTest(NamedTuple):
     """The test behind a test id or a registered property name."""
 
@@ -304,14 +316,17 @@ def _has_setup(file: Path) -> bool:
 
 
 def _files_of_test(test_id: str) -> list[Path]:
-    """Return each `conftest.py` from the working directory down, then the test module.
+    """Return each `conftest.py` from the project's root down, then the test module.
 
     The list is empty if the test id does not start with the path of a file.
     """
     module = Path(test_id.partition(SEPARATOR)[0])
     if not module.is_file():
         return []
-    working_directory = Path.cwd()
-    folders = [folder for folder in reversed(module.resolve().parents) if folder.is_relative_to(working_directory)]
+    above = (Path.cwd(), *Path.cwd().parents)
+    root = next(
+        (folder for folder in above if any(folder.joinpath(name).is_file() for name in _PYTEST_FILES)), Path.cwd()
+    )
+    folders = [folder for folder in reversed(module.resolve().parents) if folder.is_relative_to(root)]
     conftests = [folder.joinpath("conftest.py") for folder in folders]
     return [*(conftest for conftest in conftests if conftest.is_file()), module]

@@ -1,4 +1,4 @@
-"""Withdraws the Pass of a service test if one of its fixtures checks something at teardown.
+"""Withdraws the Pass of a service test if a fixture's teardown, or a hook of the project, checks something.
 
 Fixtures run in pytest's process, while a service test runs in a simulated machine (its peer). A
 teardown check, such as "no errors were logged", therefore sees nothing of the test and always
@@ -6,6 +6,9 @@ passes. Most teardowns only clean up, though, and must stay allowed.
 
 To tell the two apart, we trace which of the project's functions a teardown calls, and look for
 assertions in their source. Reading only the fixture would miss helpers, methods and finalizers.
+
+A hook such as `pytest_runtest_makereport` is just as blind. It calls its check only if it has seen
+a problem, so we read all the project's functions that it names.
 """
 
 import ast
@@ -21,8 +24,8 @@ import pytest
 from simharness.processes.shared.frames import SourceLine, set_project
 from simharness.pytest_plugin.session_state import RECORDS_ATTRIBUTE, WITHDRAWN_ATTRIBUTE
 from simharness.services.pytest_plugin.settings import is_service_test
-from simharness.services.soft_assertions import verdict_plugin_among
-from simharness.support.project import project_packages
+from simharness.services.soft_assertions import project_functions_used_by, verdict_plugin_among
+from simharness.support.project import VERDICT_HOOKS, project_packages
 
 
 class TeardownChecks:
@@ -47,6 +50,16 @@ class TeardownChecks:
         fixturedef.addfinalizer(teardown.begin)
         return value
 
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_call(self, item: pytest.Item) -> None:
+        """Refuse a service test to which a checking hook of the project applies."""
+        if is_service_test(item) and (check := _check_in_hooks(item)):
+            reason = (
+                f"{check}, but cannot see what the test does in its peer. Move the check into the test, "
+                "or the hook into a conftest.py that is not above any service test"
+            )
+            pytest.fail(reason, pytrace=False)
+
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_makereport(
         self, item: pytest.Item, call: pytest.CallInfo[None]
@@ -63,6 +76,21 @@ class TeardownChecks:
                 _remove_pages(passed, item.config)
             self._refused.clear()
         return report
+
+
+def _check_in_hooks(item: pytest.Item) -> str | None:
+    """Describe a hook of the project that can fail a test, if one applies to this test."""
+    set_project(project_packages())
+    for name in VERDICT_HOOKS:
+        for hook in getattr(item.ihook, name).get_hookimpls():
+            code = getattr(hook.function, "__code__", None)
+            is_ours = getattr(hook.function, "__module__", "").startswith("simharness.")
+            if code is None or is_ours or not SourceLine(code.co_filename, 0, "").is_own:
+                continue
+            for function in project_functions_used_by(hook.function):
+                if location := _find_check(function.__code__, 0):
+                    return f"the hook {name} checks tests ({location})"
+    return None
 
 
 def _remove_pages(report: pytest.TestReport, config: pytest.Config) -> None:
@@ -139,15 +167,21 @@ def _find_check(code: CodeType, first_line: int) -> str | None:
         return None
     lines = {line for _, _, line in code.co_lines() if line is not None and line >= first_line}
     for node in ast.walk(tree):
-        if isinstance(node, ast.Assert | ast.Raise | ast.Call) and node.lineno in lines and _is_check(node):
+        if (
+            isinstance(node, ast.Assert | ast.Raise | ast.Call | ast.Assign)
+            and node.lineno in lines
+            and _is_check(node)
+        ):
             return f"{code.co_filename}:{node.lineno}"
     return None
 
 
-def _is_check(node: ast.Assert | ast.Raise | ast.Call) -> bool:
+def _is_check(node: ast.Assert | ast.Raise | ast.Call | ast.Assign) -> bool:
+    if isinstance(node, ast.Assign):  # how a hook fails a test
+        return ast.unparse(node.targets[0]).endswith(".outcome") and "'failed'" in ast.unparse(node.value)
     if isinstance(node, ast.Call):  # such as `pytest.fail` or `mock.assert_not_called`
         name = ast.unparse(node.func).rpartition(".")[2]
-        return name == "fail" or name.startswith("assert")
+        return name in ("fail", "force_exception") or name.startswith(("assert", "verify"))
     if isinstance(node, ast.Raise):
         return node.exc is not None  # a bare `raise` only passes an error on
     return True
