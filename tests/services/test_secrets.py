@@ -73,6 +73,15 @@ def test_programs(tmp_path: Path) -> None:
     check_no_leak(tmp_path)
 
 
+@pytest.mark.slow
+def test_the_arguments_of_a_command(tmp_path: Path) -> None:
+    (tmp_path / "echo.py").write_text("import sys\ndef main(): print(sys.argv)")
+    command = [sys.executable, "-m", "simharness", "run", "--peers=1", "--program=echo:main", SHELL["TENANT"]]
+    done = subprocess.run(command, cwd=tmp_path, env={**os.environ, **SHELL}, capture_output=True, check=True)
+    assert b"{{secret:TENANT}}" in done.stdout
+    assert [path for path in tmp_path.rglob("*") if path.is_file() and b"madeup" in path.read_bytes()] == []
+
+
 @sim.check
 def runs_in_production(trace: sim.Trace) -> sim.CheckResult:
     starts = [event for event in trace.events if event.kind == "Started"]

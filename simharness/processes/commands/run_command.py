@@ -32,6 +32,7 @@ from simharness.support.errors import UsageError
 from simharness.support.run_context.debugging import Debugging, LineStop
 from simharness.support.run_context.source_watch import watching_sources
 from simharness.support.safe_repr import printable
+from simharness.support.secret_sources import known_secrets
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
 _PROGRAMS_DIR: Final = Path(".simharness", "programs")
@@ -88,8 +89,9 @@ def run(args: argparse.Namespace) -> int:
     """Run every scenario, and return the worst exit code."""
     kinds = Kinds()
     generated = None
+    words = args.files
     if args.program is not None or _has_command(args):
-        generated = _generate_scenario(args)
+        generated = _generate_scenario(args, words)
         # From here on, act as if the user had named the generated file and given `--output`.
         args.files = [str(generated.path)]
         args.output = True
@@ -104,7 +106,8 @@ def run(args: argparse.Namespace) -> int:
     code = run_command.run_all(runs, debug_state)
 
     if generated is not None:  # written last, so that a rejected program leaves no file behind
-        write_file(generated.path, generated.text.encode())
+        masked_words = list(map(known_secrets().mask_setting, words))
+        write_file(generated.path, _generate_scenario(args, masked_words).text.encode())
     if args.json:
         run_command.print_json_report(runs)
     elif debug_state.line is not None:  # reset to None when the debugger opens
@@ -132,16 +135,16 @@ def _check_file_arguments(args: argparse.Namespace) -> None:
         raise UsageError("FILE", "name a scenario file, use --program MODULE:FUNCTION, or put a command after --")
 
 
-def _generate_scenario(args: argparse.Namespace) -> _GeneratedScenario:
+def _generate_scenario(args: argparse.Namespace, words: list[str]) -> _GeneratedScenario:
     from simharness.processes.commands.new_scenario import scenario_text  # noqa: PLC0415  # few runs have programs
 
     text = scenario_text(
-        args.program, args.files, peers=args.peers or _DEFAULT_PEERS, seconds=args.seconds or _DEFAULT_SECONDS
+        args.program, words, peers=args.peers or _DEFAULT_PEERS, seconds=args.seconds or _DEFAULT_SECONDS
     )
     # Python represents undecodable bytes in its arguments as lone surrogates.
     if any("\ud800" <= char <= "\udfff" for char in text):
         raise UsageError("--program" if args.program else "--", "the arguments of a program must be UTF-8")
-    program = args.program or Path(args.files[0]).name
+    program = args.program or Path(words[0]).name
     stem = flat_name((f"{program.replace(':', '-')}.toml",))
     return _GeneratedScenario(_PROGRAMS_DIR / f"{stem}.toml", text)
 

@@ -8,7 +8,6 @@ import hashlib
 
 from msgspec.structs import replace
 
-from simharness.simulator.bundle.event_encoding import snapshot_object
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.engine.records import EventRecord, Record, SnapshotRecord
 from simharness.simulator.scenario_files.resolved import read_resolved
@@ -28,15 +27,12 @@ def secrets_of_file(scenario_toml: str) -> Secrets:
 
 
 def masked_record(record: Record, secrets: Secrets) -> Record:
-    """Return a record as a bundle stores it.
-
-    Raises:
-        EngineAbort: `unwritable-snapshot`, if a snapshot is not one JSON object.
-    """
+    """Return a record as a bundle stores it."""
     if isinstance(record, SnapshotRecord):
-        state = snapshot_object(record)
-        masked_state = secrets.mask_fields(state)
-        return record if masked_state == state else replace(record, snapshot=compact(masked_state))
+        try:
+            return replace(record, snapshot=masked_json(record.snapshot, secrets))
+        except (ValueError, TypeError, AttributeError):  # it is not a JSON object, so the encoder refuses it
+            return record
     if type(record.event) is not dict:  # the encoder refuses it
         return record
     event = secrets.mask_fields(record.event)
@@ -48,6 +44,9 @@ def masked_record(record: Record, secrets: Secrets) -> Record:
 def masked_json(data: bytes, secrets: Secrets) -> bytes:
     """Return one JSON object with masked values."""
     if not secrets:
+        return data
+    # Without escapes, the quotes delimit the strings, and searching those is faster than walking the object.
+    if b"\\" not in data and all(secrets.mask(text) == text for text in dict.fromkeys(data.decode().split('"')[1::2])):
         return data
     fields = parse(data)
     masked = secrets.mask_fields(fields)

@@ -5,11 +5,11 @@ come from an untrusted source, so evaluating it must not run any code that the b
 """
 
 from collections.abc import Sequence
-from typing import Final
+from typing import Any, Final
 
 from simharness.simulator.bundle.manifest import EVENTS, SCENARIO
 from simharness.simulator.bundle.masking import secrets_of_file
-from simharness.simulator.bundle.reader import Bundle
+from simharness.simulator.bundle.reader import Bundle, SnapshotFile
 from simharness.simulator.checks.checker import CheckerError
 from simharness.simulator.checks.evaluation import Evaluation
 from simharness.simulator.plugins.external_peers import external_peers
@@ -17,10 +17,11 @@ from simharness.simulator.scenario.assertions import ReplayingAssertion, Verdict
 from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.simulator.scenario.triggers import mutation_of
 from simharness.simulator.scenario_files.resolved import read_resolved
-from simharness.support.canonical_json import pretty
+from simharness.support.canonical_json import compact, pretty
 from simharness.support.code_reference import may_run_code_in
 from simharness.support.safe_repr import describe_exception
 from simharness.support.secret_lookup import revealed
+from simharness.support.secret_masks import OPENING
 
 _MALFORMED_RECORD_ERRORS: Final = (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError)
 """The errors of a check that reads a field of an unexpected type."""
@@ -40,7 +41,7 @@ def evaluate(bundle: Bundle, *, is_own: bool = False) -> tuple[Verdict, ...]:
     evaluation = None
     try:
         evaluation = Evaluation(scenario)
-        evaluation.feed(bundle.events(with_secrets=True), snapshots, lambda file: revealed(file.snapshot))
+        evaluation.feed(bundle.events(with_secrets=True), snapshots, _state_with_secrets)
         evaluation.router.close(termination["at_ns"], cut=termination["reason"] != "duration")
     except (CheckerError, *_MALFORMED_RECORD_ERRORS) as error:
         if not isinstance(error, CheckerError):
@@ -52,6 +53,12 @@ def evaluate(bundle: Bundle, *, is_own: bool = False) -> tuple[Verdict, ...]:
         rule = f"a check cannot read a record of this bundle: {reason}"
         raise bundle.malformed(EVENTS, f"line {evaluation.line if evaluation else 0}", rule) from error
     return tuple(verdict for verdict in evaluation.verdicts() if verdict is not None)
+
+
+def _state_with_secrets(file: SnapshotFile) -> dict[str, Any]:
+    is_masked = OPENING.encode() in compact(file.snapshot)  # faster than a walk
+    state: dict[str, Any] = revealed(file.snapshot) if is_masked else file.snapshot
+    return state
 
 
 def write_verdicts(bundle: Bundle, *, is_own: bool = False) -> tuple[Verdict, ...]:

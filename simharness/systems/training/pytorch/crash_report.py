@@ -9,6 +9,7 @@ import msgspec
 from simharness.support.errors import InputError
 from simharness.support.output_directory import ignore_in_git
 from simharness.support.safe_repr import counted
+from simharness.support.secret_sources import known_secrets
 from simharness.systems.training.pytorch.crash_search import Example, Result
 from simharness.systems.training.pytorch.runner.attempt import Attempt
 from simharness.systems.training.pytorch.runner.crashes import Crash, Point
@@ -86,7 +87,9 @@ class SavedFailure:
             self._crashes.write_bytes(msgspec.json.format(msgspec.json.encode(example)))
             for number, attempt in enumerate(result.attempts, 1):
                 for rank, output in enumerate(attempt.outputs):
-                    self.directory.joinpath(f"attempt{number}-rank{rank}.log").write_text(output, encoding="utf-8")
+                    self.directory.joinpath(f"attempt{number}-rank{rank}.log").write_text(
+                        known_secrets().mask(output), encoding="utf-8"
+                    )
         except OSError:
             return False
         return True
