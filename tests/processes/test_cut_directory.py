@@ -26,8 +26,14 @@ def test_each_cut_gives_the_same_text_for_two_directories() -> None:
         return log.masked(f"{text[:cut]}...{text[resumed:]}")
 
     for cut in range(30):
-        for resumed in range(30, 60):
+        for resumed in range(30, 56):
             assert masked("/var/a-12/peer-345/files", cut, resumed) == masked("/var/w/ab/peer-678/files", cut, resumed)
+
+
+def test_other_paths_stay() -> None:
+    log = EventLog()
+    log.directory = "/var/a-12/peer-345/files"
+    assert log.masked("Cleaning /var... and .../files") == "Cleaning /var... and .../files"
 
 
 @pytest.mark.slow

@@ -25,6 +25,8 @@ _OBJECT_TEXT: Final = re.compile(r"<.* at 0x\.\.\.>")
 _MIN_INTEGER: Final = -(2**63)
 _MAX_INTEGER: Final = 2**64 - 1
 _LAST_LINES: Final = 12
+_MAX_COMMON_PATH_CHARS: Final = 12
+"""A shorter start of the directory may be the program's own text, as in `Cleaning /tmp...`."""
 
 
 def is_event(value: object) -> TypeGuard[Mapping[Any, Any]]:
@@ -148,7 +150,10 @@ def _without_cut_directory(text: str, directory: str) -> str:
     pieces = text.split("...")
     for index in range(len(pieces) - 1):
         before, after = pieces[index : index + 2]
-        pieces[index] = before.removesuffix(next(filter(before.endswith, heads), ""))
+        head = next(filter(before.endswith, heads), "")
+        is_in_repr = "'" in before and after != ""
+        if is_in_repr or len(head) > _MAX_COMMON_PATH_CHARS:
+            pieces[index] = before.removesuffix(head)
         pieces[index + 1] = after.removeprefix(next(filter(after.startswith, tails), ""))
     return "...".join(pieces)
 

@@ -22,7 +22,7 @@ def secrets_of_file(scenario_toml: str) -> Secrets:
     """Return the secrets of a resolved scenario file."""
     try:
         return secrets_of(read_resolved(scenario_toml))
-    except ValueError:  # judging the bundle reports this
+    except (ValueError, TypeError, LookupError):  # the file, or a peer's settings in it, are malformed
         return known_secrets()
 
 

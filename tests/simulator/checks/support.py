@@ -171,7 +171,7 @@ class InMemory(Bundle):
     def scenario_text(self) -> str:
         return self._text
 
-    def events(self) -> Iterator[EventLine]:
+    def events(self, **_: bool) -> Iterator[EventLine]:
         for line, record in enumerate(self._events):
             yield EventLine(line, record.virtual_time_ns, record.host_id, record.kind_tag, record.event)
 
