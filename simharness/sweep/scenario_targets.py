@@ -46,6 +46,7 @@ from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario.scenario import Scenario, mutation_counts
 from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.scenario_secrets import secrets_of
 from simharness.stateful.machine import property_named
 from simharness.stateful.seeded_examples import SEPARATOR, DrawnExample, examples_of
 from simharness.support.code_reference import load_reference
@@ -200,7 +201,8 @@ class ExampleTarget(SweepTarget):
         fails = _is_shown_by_file(row)
         limits = self._example_of(row).limits
         label = from_recording(recording, partial(label_of_run, scenario, KINDS, limits)) if fails else ""
-        text = self.file_header(row, fails=fails, label=label) + emit(scenario, brief=True)
+        header = self.file_header(dict(secrets_of(scenario).mask_fields(row)), fails=fails, label=label)
+        text = header + emit(scenario, brief=True)
         return RunFile(text, mutation_counts(scenario)["mutations"], scenario)
 
 
@@ -233,6 +235,18 @@ class FileTarget(ExampleTarget):
         """Return the file's scenario with another seed."""
         del case
         return DrawnExample(replace(self._scenario, seed=seed))
+
+
+_PYTEST_FILES: Final = (
+    "pytest.toml",
+    ".pytest.toml",
+    "pytest.ini",
+    ".pytest.ini",
+    "pyproject.toml",
+    "tox.ini",
+    "setup.cfg",
+)
+"""pytest reads no `conftest.py` above the folder that has one of these."""
 
 
 class LoadedTest(NamedTuple):
@@ -302,14 +316,17 @@ def _has_setup(file: Path) -> bool:
 
 
 def _files_of_test(test_id: str) -> list[Path]:
-    """Return each `conftest.py` from the working directory down, then the test module.
+    """Return each `conftest.py` from the project's root down, then the test module.
 
     The list is empty if the test id does not start with the path of a file.
     """
     module = Path(test_id.partition(SEPARATOR)[0])
     if not module.is_file():
         return []
-    working_directory = Path.cwd()
-    folders = [folder for folder in reversed(module.resolve().parents) if folder.is_relative_to(working_directory)]
+    above = (Path.cwd(), *Path.cwd().parents)
+    root = next(
+        (folder for folder in above if any(folder.joinpath(name).is_file() for name in _PYTEST_FILES)), Path.cwd()
+    )
+    folders = [folder for folder in reversed(module.resolve().parents) if folder.is_relative_to(root)]
     conftests = [folder.joinpath("conftest.py") for folder in folders]
     return [*(conftest for conftest in conftests if conftest.is_file()), module]
