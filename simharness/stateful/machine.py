@@ -26,7 +26,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from msgspec.structs import replace
 
 from simharness.search import session_options
-from simharness.search.coverage.goals import Goal, GoalKind
+from simharness.search.coverage.goals import Goal, GoalKind, Goals
 from simharness.search.coverage.vacuity import add_goals
 from simharness.search.declared_assertions import Declared
 from simharness.search.draws._hypothesis import Draws, composite, current_draws
@@ -470,7 +470,14 @@ class SimulationMachine(RuleBasedStateMachine):
         )
         self._example = example = MachineExample(self, setup, self._steps, draws)
         self._last_ns = example.last_ns
+        premises = self._check_premises(example.base)
         example.start(self._start(example.base, self.assertions, example.observer), draws)
+        example.goals |= premises
+
+    def _check_premises(self, base: Scenario) -> Goals:
+        """Return whether the hosts of `base` offer what a library property relies on. No run is open yet."""
+        del base
+        return {}
 
     @precondition(lambda self: self.now_ns < self._last_ns)
     @rule(ms=_from_machine(lambda machine: machine._advance_durations_ms()))  # noqa: SLF001  # its own class

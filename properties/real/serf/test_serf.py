@@ -13,5 +13,5 @@ EVENTS = [
 CONFIG = {"command": ["sh", "-c", AGENT], "files": {"serf.json": "serf.json"}, "log_events": EVENTS}
 MEMBER = membership.Member("executable", config=CONFIG, settle_ms=40_000, tolerated_outage_ms=1_000)
 
-# Serf does not log its incarnation numbers.
-TestSerf = membership.properties(MEMBER, without=[membership.GossipFlap])
+# Serf logs neither its incarnation numbers nor the end of a suspicion.
+TestSerf = membership.properties(MEMBER, without=[membership.GossipFlap, membership.OneLinkCut, membership.NoFlap])

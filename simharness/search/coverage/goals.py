@@ -36,6 +36,8 @@ class GoalKind(StrEnum):
     """An event that must never occur has a name that some host could record, so it is not a typo."""
     TRIGGER = auto()
     """An event that is named in `sim.after_events` occurs."""
+    FOLLOWED = auto()
+    """A fault follows such an event. The goal exists only once the event has occurred."""
     PEER = auto()
     """A peer that is named in `sim.faults(peers=...)` exists."""
     FAULT = auto()
@@ -52,6 +54,8 @@ class GoalKind(StrEnum):
     """A block of a service test has work that a fault could disturb."""
     PROGRAM = auto()
     """A program meets one of its `sometimes` or `reachable` assertions. A miss only warns, since another test may meet it."""
+    PREMISE = auto()
+    """Something holds that a library property relies on. Its subject is the whole message."""
     WARNING = auto()
     """Never reached. Its subject is a limit of the run that a Pass must mention."""
 

@@ -9,10 +9,12 @@ from msgspec.structs import replace
 import simharness as sim
 from simharness.extension import Assertion, AssertionTemplate, Facts
 from simharness.scenario import SnapshotDecl
+from simharness.search.coverage.goals import Goal, GoalKind, Goals
 from simharness.search.faults.allowed import Faults, durations_up_to
 from simharness.simulator.plugins.fault_classes import named_faults
+from simharness.simulator.run import simulate
 from simharness.systems.swim.assertions.cluster import Cluster
-from simharness.systems.swim.assertions.events import TRANSITION
+from simharness.systems.swim.assertions.events import SUSPECT, TRANSITION
 from simharness.systems.swim.membership.expectations import Expectations
 from simharness.systems.swim.membership.member import MIN_PEERS, Member
 from simharness.systems.swim.membership.script import Script
@@ -21,6 +23,11 @@ _SNAPSHOTS_PER_SETTLE_TIME: Final = 10
 _DEFAULT_FAULTS: Final = sim.faults()
 _KINDS_WITH_KILLS: Final = (*_DEFAULT_FAULTS.kinds, sim.fault.PeerKill.kind, sim.fault.PeerResurrect.kind)
 """The default faults only restart a peer, which is too brief for its death to be detected."""
+_REPORTS_SUSPECT: Final = Goal(
+    GoalKind.PREMISE,
+    "no member reported Suspect in a control run with a crash, so a false suspicion would go unnoticed. "
+    f"Record a {TRANSITION} to Suspect. If a failed probe makes a peer Dead at once, set `has_suspect_state=False`",
+)
 
 
 class _BuiltInAssertions(AssertionTemplate, frozen=True):
@@ -36,6 +43,10 @@ class MembershipProperty(sim.SimulationMachine):
 
     member: ClassVar[Member]
     _uses_only_largest_cluster: ClassVar[bool] = False
+    _looks_for_suspicions: ClassVar[bool] = False
+    """Whether its bugs show as a false suspicion, which is usually refuted before it becomes a death."""
+    _reports_suspect: ClassVar[bool | None]
+    """The result of the control run. None until the first example that needs it."""
 
     def __init_subclass__(cls) -> None:
         """Configure a user's subclass.
@@ -50,6 +61,7 @@ class MembershipProperty(sim.SimulationMachine):
             if mistake := cls._find_mistake():
                 raise TypeError(f"{cls.__qualname__}: {mistake}")
             cls._configure()
+        cls._reports_suspect = None
         # The base class reads what `_configure` has set, and validates `assertions` before we iterate over them.
         super().__init_subclass__()
         # An inherited template would use the parent's member.
@@ -94,6 +106,22 @@ class MembershipProperty(sim.SimulationMachine):
         snapshot_times = () if Cluster(cluster).reporters else range(period_ns, end_ns + 1, period_ns)
         snapshots = tuple([SnapshotDecl(at_ns=at_ns) for at_ns in snapshot_times])
         return replace(cluster, duration_ns=end_ns, snapshots=snapshots)
+
+    def _check_premises(self, base: sim.Scenario) -> Goals:
+        """Require that the members report Suspect, if the property is blind otherwise.
+
+        A correct member may suspect no peer in any example, so a control run with a crash decides that.
+        """
+        cls = type(self)
+        if not (cls._looks_for_suspicions and cls.member.has_suspect_state and Cluster(base).reporters):
+            return {}
+        if cls._reports_suspect is None:
+            settle_ns = cls.member.settle_ns
+            crash = sim.fault.PeerKill(at_ns=settle_ns, peer=base.peers[-1].id)
+            control = replace(base, mutations=(crash,), duration_ns=2 * settle_ns)
+            transitions = simulate(control, self._session.kinds, catch_abort=True).trace.of_kind(TRANSITION)
+            cls._reports_suspect = any(transition.event.get("to") == SUSPECT for transition in transitions)
+        return {_REPORTS_SUSPECT: cls._reports_suspect}
 
     @classmethod
     def _expect(cls, facts: Facts) -> Iterator[Assertion]:

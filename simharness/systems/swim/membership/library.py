@@ -59,6 +59,8 @@ class OneLinkCut(ScriptedProperty):
     With `Member.suspects_first`, the claim is only that no member is declared Dead.
     """
 
+    _looks_for_suspicions = True
+
     @classmethod
     def _draw_faults(cls, script: Script) -> None:
         first, second, *_ = script.draw(st.permutations(script.peers))
@@ -186,6 +188,7 @@ class NoFlap(RuleProperty):
     need not be complete afterwards. Set `faults` to choose the faults.
     """
 
+    _looks_for_suspicions = True
     _faults_from_settle_times = 0
     _faults_until_settle_times = 2
 
@@ -286,6 +289,7 @@ class NoHeadOfLineBlocking(ScriptedProperty):
     A member of the largest cluster restarts, which causes much gossip. The others must stay Alive.
     """
 
+    _looks_for_suspicions = True
     _uses_only_largest_cluster = True
 
     @classmethod

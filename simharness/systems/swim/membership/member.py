@@ -35,6 +35,7 @@ class Member:
             1 to 10 ms and lose nothing. On links that lose messages, a healthy member may be Suspect.
         via: A strategy for a relay that all messages pass through, such as `sim.strategies.relays(egress_bps=15_000)`.
         suspects_first: Whether a member suspects a peer before it probes that peer indirectly.
+        has_suspect_state: False if a failed probe makes a peer Dead at once. Otherwise the members must report Suspect.
         dead_is_final: Whether a member that was declared Dead is never taken back, as in the SWIM paper.
 
     Raises:
@@ -53,6 +54,7 @@ class Member:
     link: st.SearchStrategy[LinkPolicy] = _LOCAL_NETWORK
     via: st.SearchStrategy[RelayDecl] | None = None
     suspects_first: bool = False
+    has_suspect_state: bool = True
     dead_is_final: bool = False
 
     def __post_init__(self) -> None:
@@ -63,6 +65,7 @@ class Member:
         self._check_type("link", st.SearchStrategy, "a strategy such as `sim.links(latency_ms=80)`")
         self._check_type("via", st.SearchStrategy | None, "a strategy such as `sim.strategies.relays()`")
         self._check_type("suspects_first", bool, "True or False")
+        self._check_type("has_suspect_state", bool, "True or False")
         self._check_type("dead_is_final", bool, "True or False")
         if self.tolerated_outage_ms is not None:
             self._check_integer("tolerated_outage_ms", minimum=1)

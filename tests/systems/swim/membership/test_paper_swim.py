@@ -56,6 +56,29 @@ def test_only_the_library_tells_a_textbook_swim_from_one_that_flaps():
     assert failed_kinds(machine, examples=10) == {"no_flap_while_probes_ok"}
 
 
+class HidesSuspicion(Swim):
+    change = "helper_drops_seq"
+
+    def record(self, kind, **fields):
+        if fields.get("to") != "Suspect":
+            super().record(kind, **fields)
+
+
+HIDES_SUSPICION = sim.JsonKind(f"{__name__}:HIDES_SUSPICION", HidesSuspicion)
+
+
+@pytest.mark.parametrize("name", ["OneLinkCut", "NoFlap", "NoHeadOfLineBlocking"])
+def test_a_property_that_looks_for_suspicions_needs_a_member_that_reports_them(name):
+    def premises(kind, **options):
+        machine = properties_of(kind, max_peers=3, via=sim.strategies.relays(), **options)[name]
+        goals = SeededExamples("example", machine).example(0).ran.goals
+        return [is_reached for goal, is_reached in goals.items() if "no member reported Suspect" in goal.subject]
+
+    assert premises(HIDES_SUSPICION) == [False]
+    assert premises(HIDES_SUSPICION, has_suspect_state=False) == []
+    assert premises(variant("correct")) == [True]
+
+
 class SuspectsFirst(Swim):
     def ask_helpers(self, target, seq):
         if seq in self.waiting:
