@@ -2,7 +2,7 @@
 
 A scenario file is a TOML description of one simulated run. Its header comment says what to expect:
 
-- `pass-now`: every assertion passes.
+- `pass-now`: every assertion passes, and the run has tested something.
 - `fail-until-fix`: the run shows a known bug, and pytest reports it as xfailed.
 - `sensitivity-study`: the verdicts do not matter, but a named coverage counter must be non-zero.
 
@@ -19,6 +19,7 @@ import pytest
 from simharness.pytest_plugin.reports import Reports
 from simharness.search import session_options
 from simharness.search.coverage.counters import check_counter
+from simharness.search.coverage.vacuity import why_file_is_vacuous
 from simharness.search.failures import Failure
 from simharness.search.judge_run import ExampleResult, judge_example, run_example
 from simharness.search.scenario_header import UNDECIDED_REPLAY, Header, header_of
@@ -87,6 +88,10 @@ class ScenarioItem(pytest.Item):
             example, session.kinds, twice=session.options.twice, test_id=self.nodeid, between=report_early
         )
         mismatch = self._find_mismatch(result)
+        if result.verdicts and result.outcome == "Pass":
+            reasons = why_file_is_vacuous(example.run, self.header, result.counters, session.kinds)
+            if reasons:
+                mismatch = f"the run is Inconclusive: {'; '.join(reasons)}"
         if mismatch is not None:
             raise ScenarioFailed(self._report_mismatch(mismatch, result, reports), result.failure)
         if self.header.expected == "fail-until-fix":

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from simharness.search import session_options
 from simharness.search.distinct_failures import DistinctFailures, goes_on_after
 from simharness.search.failures import Failure
-from simharness.search.faults.allowed import ENDS, Faults
+from simharness.search.faults.allowed import Faults
 from simharness.search.judge import Judge
 from simharness.search.options import DEFAULT_MAX_EXAMPLES, Options, Resumed
 from simharness.search.result import SearchResult
@@ -25,7 +25,7 @@ from simharness.search.session_options import Session
 from simharness.search.settings import OwnSettings, SearchSettings, choose_settings
 from simharness.search.shrink.origin import Provenance
 from simharness.simulator.engine.execution import Limits
-from simharness.simulator.plugins.fault_classes import is_fault_kind
+from simharness.simulator.plugins.fault_classes import ENDS, is_fault_kind
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import ArgumentError

@@ -9,13 +9,12 @@ from simharness.search.coverage.vacuity import missed_counters, missed_program_g
 from simharness.search.distinct_failures import is_expected
 from simharness.search.failure_paths import folder
 from simharness.search.failures import Failure
-from simharness.search.faults.allowed import ENDS
 from simharness.search.result import SearchResult
 from simharness.search.result_record import FailureRecord, ResultRecord, SearchVerdict
 from simharness.search.session_options import Session
 from simharness.simulator.checks.typo_hint import remark
 from simharness.simulator.engine.records import ENGINE_EVENTS
-from simharness.simulator.plugins.fault_classes import is_fault_kind
+from simharness.simulator.plugins.fault_classes import ENDS, is_fault_kind
 from simharness.simulator.plugins.overrides import option_warnings
 from simharness.simulator.plugins.registry import KINDS
 from simharness.support.safe_repr import printable

@@ -15,13 +15,14 @@ from typing import Final, Literal, NamedTuple, cast, get_args
 import msgspec
 
 from simharness.search.coverage.counters import check_counter
+from simharness.simulator.plugins.fault_classes import is_fault_kind
 from simharness.simulator.scenario_files.requirements import requirements_of
 from simharness.support.errors import InputError
 
 Expectation = Literal["pass-now", "fail-until-fix", "sensitivity-study"]
 EXPECTATIONS: Final[tuple[str, ...]] = get_args(Expectation)
 _REQUIRED_FIELDS: Final = ("reproduces", "expected", "extends")
-_FIELDS: Final = (*_REQUIRED_FIELDS, "counter", "failure", "requires")
+_FIELDS: Final = (*_REQUIRED_FIELDS, "counter", "failure", "effects", "requires")
 UNDECIDED_REPLAY: Final = (
     "a verdict is Inconclusive, so the run shows neither the bug nor its fix. "
     "Run the test again: its search tries other examples"
@@ -38,6 +39,8 @@ class Header(msgspec.Struct, frozen=True, kw_only=True):
     """The counter that must be non-zero; for a sensitivity study only."""
     failure: str = ""
     """The name of the failure that `fail-until-fix` expects; empty for a Fail of any assertion."""
+    effects: tuple[str, ...] | None = None
+    """The kinds of fault that must each have an effect. Without this line, any one fault must."""
     requires: tuple[str, ...] = ()
     """Requirements for pip, such as `redis==4.5.1`. pytest skips the file unless all are installed."""
 
@@ -73,16 +76,27 @@ def header_of(text: str, *, file: str) -> Header:
         extends=fields["extends"].value,
         counter=counter,
         failure=fields["failure"].value if "failure" in fields else "",
+        effects=_read_effects(fields["effects"], file) if "effects" in fields else None,
         requires=requirements_of(text, file=file),
     )
 
 
-def is_saved_failure(text: str) -> bool:
-    """Return whether a scenario file has a valid header that expects a failure."""
+def _read_effects(field: _Field, file: str) -> tuple[str, ...]:
+    if field.value == "none":
+        return ()
+    kinds = tuple([kind.strip() for kind in field.value.split(",")])
+    if not all(map(is_fault_kind, kinds)):
+        rule = f"# effects: lists kinds of fault, such as `partition, restart`, or is `none`, not {field.value!r}"
+        raise InputError(file=file, field=field.location, rule=rule)
+    return kinds
+
+
+def optional_header(text: str) -> Header | None:
+    """Return the header of a scenario file, or None if it has no valid header."""
     try:
-        return header_of(text, file="").expected == "fail-until-fix"
+        return header_of(text, file="")
     except InputError:  # only pytest requires a header
-        return False
+        return None
 
 
 def _read_fields(text: str, file: str) -> dict[str, _Field]:

@@ -23,7 +23,7 @@ from msgspec.structs import replace
 
 from simharness.search.coverage.counters import needs_observer
 from simharness.search.coverage.goals import CLAIM, EFFECT, LEADER, Goal, GoalKind, Goals
-from simharness.search.coverage.vacuity import add_goals, goals_of_faults
+from simharness.search.coverage.vacuity import add_goals
 from simharness.search.declared_assertions import Declared
 from simharness.search.draws._hypothesis import Draws
 from simharness.search.example.simulation import Simulation
@@ -37,7 +37,7 @@ from simharness.search.judge_run import Example, run_example
 from simharness.search.loop import RUNS_TWICE
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.hosts.kind import KindRegistry
-from simharness.simulator.plugins.fault_classes import is_fault_kind
+from simharness.simulator.plugins.fault_classes import ENDS, fault_class, is_fault_kind
 from simharness.simulator.run import kinds_of
 from simharness.simulator.scenario.assertions import worst_outcome
 from simharness.simulator.scenario.mutations import kind_of
@@ -166,7 +166,7 @@ class MachineExample:
         return leader
 
     def _initial_goals(self, state: FaultState) -> Goals:
-        goals = goals_of_faults(self._machine.faults, state)
+        goals = _goals_of_faults(self._machine.faults, state)
         if any(map(is_fault_kind, self._scripted_kinds)):
             goals[EFFECT] = False  # some fault must disturb the system
         for name in self._setup.claims:
@@ -234,6 +234,9 @@ class MachineExample:
 
         step_goals = {Goal(GoalKind.STEP, name): name in self._steps.called for name in self._setup.claims}
         goals = self.goals | step_goals | run.goals(example.run.scenario.duration_ns)
+        for event_kind in run.followed_events():
+            if event_kind in (self._machine.faults.events or ()):
+                goals[Goal(GoalKind.FOLLOWED, event_kind)] = True
         exposed_peers = run.fault_state.exposed if self._machine.faults.kinds else ()
         self._hand_over(example._replace(goals=goals, exposed_peers=exposed_peers), judge)
 
@@ -289,3 +292,16 @@ class MachineExample:
             injected=() if stepper is None else tuple(stepper.injected_by_steps),
             initial=tuple([item.function.__name__ for item in self._steps.parts.initializers]),
         )
+
+
+def _goals_of_faults(faults: Faults, start: FaultState) -> Goals:
+    """Return whether each kind of fault can apply to a scenario, and the goals for the peers and events that they name."""
+    kinds = [kind for kind in suited_to(faults, start).kinds if kind not in ENDS]
+    goals = {Goal(GoalKind.FAULT, kind): fault_class(kind).applies_to(start) for kind in kinds}
+    names = [name for peer in start.scenario.peers for name in (peer.id, peer.kind)]
+    goals |= {Goal(GoalKind.PEER, name): name in names for name in faults.peers}
+    # `goals_of_run` decides the rest after the run.
+    goals |= {Goal(GoalKind.TRIGGER, event_kind): False for event_kind in faults.events or ()}
+    if faults.kinds:
+        goals[EFFECT] = False
+    return goals

@@ -10,10 +10,11 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RULE_MARKER
 
 from simharness import SimulationMachine, faults, meshes
-from simharness.search.faults.allowed import ENDS, Faults
+from simharness.search.faults.allowed import Faults
 from simharness.search.faults.state import FaultState
 from simharness.search.faults.strategies import faults_of_kind
 from simharness.simulator.engine.records import MutationRecord
+from simharness.simulator.plugins.fault_classes import ENDS
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import kinds_of, simulate
 from simharness.simulator.scenario.faults.command import GiveCommand

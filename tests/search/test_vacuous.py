@@ -28,6 +28,11 @@ class Dead(sim.Node):
     on_put = on_get
 
 
+class Late(sim.Node):
+    def on_start(self):
+        self.after(3 * sim.NS_PER_S, self.record, "Late")
+
+
 class WriteOnly(Dead):
     def on_put(self, sender, request):
         self.reply(request)
@@ -46,6 +51,7 @@ class Busy(sim.Client):
 
 
 DEAD = sim.JsonKind("tests.search.test_vacuous:DEAD", Dead)
+LATE = sim.JsonKind("tests.search.test_vacuous:LATE", Late)
 WRITE_ONLY = sim.JsonKind("tests.search.test_vacuous:WRITE_ONLY", WriteOnly)
 READ_ONLY = sim.JsonKind("tests.search.test_vacuous:READ_ONLY", ReadOnly)
 BUSY = sim.JsonKind("tests.search.test_vacuous:BUSY", Busy)
@@ -111,6 +117,14 @@ def test_no_false_alarm(attributes):
                 "faults": sim.faults(sim.fault.Restart, sim.after_events("Startet")),
             },
             "no Startet occurred",
+        ),
+        (
+            {
+                "scenarios": sim.meshes(LATE, peers=2),
+                "faults": sim.faults(sim.fault.Restart, sim.after_events("Late"), down_ms=10),
+                "quiet_ms": 5_000,
+            },
+            "no fault followed Late",
         ),
         ({"assertions": ()}, "there is no assertion"),
         (

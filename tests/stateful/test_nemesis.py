@@ -9,11 +9,12 @@ from hypothesis import find
 import simharness as sim
 from simharness.search.draws._hypothesis import seeded_draws
 from simharness.search.example.simulation import Simulation
-from simharness.search.faults.allowed import ENDS, durations_up_to
+from simharness.search.faults.allowed import durations_up_to
 from simharness.search.faults.effects import Effects
 from simharness.search.nemesis import nemesis
 from simharness.search.nemesis.plans import Cue, Incident, Plan, Role, Step, draw_plan
 from simharness.search.nemesis.targets import Situation, peers_in_role
+from simharness.simulator.plugins.fault_classes import ENDS
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.faults.network import Heal, Partition
 from simharness.simulator.scenario.faults.peers import PeerKill, PeerPause, Restart

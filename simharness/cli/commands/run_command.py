@@ -17,6 +17,8 @@ from simharness.cli.default_paths import PICTURE_MARK, default_name, flat_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.link_waits import LinkWaits
 from simharness.cli.stdio import print_error
+from simharness.cli.vacuity_check import VacuityCheck
+from simharness.search.scenario_header import UNDECIDED_REPLAY, optional_header
 from simharness.simulator.bundle.files import structured_io
 from simharness.simulator.bundle.manifest import check_bundle_output
 from simharness.simulator.bundle.reader import Bundle
@@ -216,6 +218,7 @@ class FileRun:
         self._bundle_path = bundle_path
         self._kinds = kinds
         self._link_waits = None if args.json else LinkWaits(loaded.scenario)
+        self._header = optional_header(loaded.sources[0].content.decode())
         self._recording = Recording()
         """The replies of external hosts, from which the page is drawn without running them again."""
         self._dispatches = 0
@@ -227,6 +230,9 @@ class FileRun:
         """Return the exit code. An abort is reported rather than raised, so that other files still run."""
         args = self.args
         self._report_start()
+        # As under pytest, a file that is a test must test something. Only such a run is kept in memory.
+        header = self._header
+        vacuity = VacuityCheck(header, self._link_waits) if header else None
         try:
             with using_recording(self._recording):
                 result = run_to_bundle(
@@ -236,7 +242,8 @@ class FileRun:
                     drive=self._drive,
                     inspect=self.inspect,
                     keep_partial=args.keep_partial,
-                    observer=self._link_waits,
+                    observer=vacuity or self._link_waits,
+                    records=vacuity.records if vacuity else None,
                     limits=Limits(args.max_dispatches, args.max_pending),
                     max_messages=args.messages,
                 )
@@ -244,12 +251,15 @@ class FileRun:
             self._report_abort(abort)
             return ABORTED
 
+        is_undecided = worst_outcome(result.verdicts) == "Inconclusive"
+        if vacuity:
+            result = vacuity.applied_to(result, self.scenario, self._kinds)
         _remove_old_page(Path(f"{result.bundle}.html"))
         if not args.json:
             self.print_notes()
             _print_result(result, self.details)
-            if worst_outcome(result.verdicts) == "Inconclusive":
-                _print_next_step(self._loaded)
+            if is_undecided and header and header.expected == "fail-until-fix":  # a shrunk run may end too early
+                print(f"note         {UNDECIDED_REPLAY}")
             if any(verdict.outcome == "Fail" for verdict in result.verdicts):
                 bundle = str(self._bundle_path)
                 self.show_page(["simharness", "view", printable(bundle)], ["simharness", "replay", bundle])
@@ -356,14 +366,6 @@ def _remove_old_page(page: Path) -> None:
     with structured_io(page), suppress(FileNotFoundError):  # another run may remove it at the same time
         if page.is_file() and PICTURE_MARK in page.read_bytes():
             page.unlink()
-
-
-def _print_next_step(loaded: Loaded) -> None:
-    """Say how to check a fix if the replay of a saved failure is Inconclusive. A shrunk run often ends too early for that."""
-    from simharness.search.scenario_header import UNDECIDED_REPLAY, is_saved_failure  # noqa: PLC0415  # slow to import
-
-    if is_saved_failure(loaded.sources[0].content.decode()):
-        print(f"note         {UNDECIDED_REPLAY}")
 
 
 def _print_result(result: BundleResult, details: verdict_output.VerdictDetails) -> None:

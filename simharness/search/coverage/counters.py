@@ -24,10 +24,9 @@ from typing import Final
 
 from simharness.search.coverage.goals import Goals
 from simharness.search.coverage.ignored import IGNORED
-from simharness.search.faults.allowed import ENDS
 from simharness.search.faults.effects import Effects
 from simharness.simulator.engine.records import EventRecord, MutationRecord, Record
-from simharness.simulator.plugins.fault_classes import fault_class, is_fault_kind, named_faults
+from simharness.simulator.plugins.fault_classes import ENDS, fault_class, is_fault_kind, named_faults
 from simharness.simulator.plugins.hooks import Hook
 from simharness.simulator.plugins.registry import assertion_table
 from simharness.simulator.scenario.assertions import Verdict

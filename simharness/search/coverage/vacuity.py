@@ -18,12 +18,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from difflib import get_close_matches
 from typing import Final
 
-from simharness.search.coverage.counters import BY_HAND, coverage_of, scenario_faults
+from simharness.search.coverage.counters import BY_HAND, coverage_of, injected_kinds, scenario_faults
 from simharness.search.coverage.goals import CLAIM, EFFECT, INJECTED, WORK, Goal, GoalKind, Goals
 from simharness.search.declared_assertions import Declared
-from simharness.search.faults.allowed import ENDS, Faults
-from simharness.search.faults.kinds import suited_to
-from simharness.search.faults.state import FaultState
+from simharness.search.scenario_header import Header
 from simharness.simulator.checks.counts import EventCount, EventRate
 from simharness.simulator.checks.histories.operations import INVOKE, read_operations
 from simharness.simulator.checks.templates import AssertionTemplate, Facts
@@ -31,7 +29,7 @@ from simharness.simulator.checks.typo_hint import recordable_event_kinds
 from simharness.simulator.engine.records import OPERATION, EventRecord
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.driver_kind import driver_kind
-from simharness.simulator.plugins.fault_classes import fault_class, is_fault_kind
+from simharness.simulator.plugins.fault_classes import ENDS, is_fault_kind
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.simulator.scenario.faults.custom import FAULT_APPLIED, CustomFault
@@ -60,6 +58,10 @@ _MESSAGES: Final[Mapping[str, str]] = {
     GoalKind.EVENT: "no {} occurred in any example, so its upper bound tested nothing. Use `max = 0` if it must never occur",
     GoalKind.NAME: "no host records {}. Correct the name, or add it to the `event_kinds` of the host kind",
     GoalKind.TRIGGER: "no {} occurred in any example, so no fault followed it. Correct `sim.after_events`, or run more examples",
+    GoalKind.FOLLOWED: (
+        "no fault followed {} in any example. The event must occur before the quiet phase, at a peer that faults may hit. "
+        "Correct `sim.after_events` or `max_duration_ms`, or run more examples"
+    ),
     GoalKind.PEER: "faults are limited to {}, which no example has. Correct `peers` of the faults",
     GoalKind.FAULT: (
         "the fault {} cannot apply to any example: no peer accepts it, or it needs more peers, links or relays. "
@@ -75,8 +77,13 @@ _MESSAGES: Final[Mapping[str, str]] = {
         "Correct it, or run more examples"
     ),
     GoalKind.PROGRAM: "no example met {}",
+    GoalKind.PREMISE: "{}",
     GoalKind.WARNING: "{}",
 }
+_NO_EFFECT_IN_FILE: Final = (
+    "no {} of this file had an effect, so the run shows neither a bug nor its fix. "
+    "Move the faults, or run the property again and keep its new file. If that is intended, see `# effects:` of the header"
+)
 _ZERO_COUNTERS: Final = {
     "precondition": "every verdict of {} is Inconclusive",
     "drop": "no message was dropped for the reason {}",
@@ -156,6 +163,38 @@ def why_vacuous(total: Mapping[Goal, bool], examples: int, *, is_timed: bool = F
     return [_NO_TIME if is_timed else _NO_EXAMPLE]
 
 
+def why_file_is_vacuous(run: Run, header: Header, counters: Mapping[str, int], kinds: KindRegistry) -> list[str]:
+    """Return the reasons why the run of a scenario file has tested nothing, although all its verdicts are Pass.
+
+    Correct code may miss the other goals in a single run, for example by refusing a request.
+    """
+    if header.expected == "sensitivity-study":
+        return []
+    scenario = run.scenario
+    effective = effective_kinds(run, counters)
+    if header.effects is not None:
+        idle = [kind for kind in header.effects if kind not in effective]
+    else:
+        idle = [] if effective or ENDS.issuperset(injected_kinds(scenario)) else ["fault"]
+    reasons = [_NO_EFFECT_IN_FILE.format(_join_with_or(idle))] if idle else []
+    for assertion in scenario.assertions:
+        if isinstance(assertion, EventCount | EventRate):
+            goals = _goals_of_bound(assertion, run, counters, kinds)
+            reasons += [
+                _message_of(goal) for goal, is_reached in goals if goal.kind == GoalKind.NAME and not is_reached
+            ]
+    return reasons
+
+
+def effective_kinds(run: Run, counters: Mapping[str, int]) -> tuple[str, ...]:
+    """Return the kinds of the scenario's faults that had an effect, without repairs."""
+    faults = scenario_faults(run.records, run.scenario, coverage_of(run.records, run.scenario))
+    kinds = {
+        fault.kind for fault in faults if counters.get(fault.kind) or isinstance(fault, _FAULTS_WITH_HIDDEN_EFFECTS)
+    }
+    return tuple(sorted(kinds - ENDS))
+
+
 def missed_counters(required: Iterable[str], counters: Mapping[str, int], injected: set[str]) -> list[str]:
     """Return a line that names the required counters that stayed zero; none if all were reached."""
     missed = [name for name in required if not counters.get(name)]
@@ -196,19 +235,6 @@ def goals_of_templates(declared: Iterable[Declared], facts: Facts) -> Goals:
     return goals
 
 
-def goals_of_faults(faults: Faults, start: FaultState) -> Goals:
-    """Return whether each kind of fault can apply to a scenario, and the goals for the peers and events that they name."""
-    kinds = [kind for kind in suited_to(faults, start).kinds if kind not in ENDS]
-    goals = {Goal(GoalKind.FAULT, kind): fault_class(kind).applies_to(start) for kind in kinds}
-    names = [name for peer in start.scenario.peers for name in (peer.id, peer.kind)]
-    goals |= {Goal(GoalKind.PEER, name): name in names for name in faults.peers}
-    # `goals_of_run` decides the rest after the run.
-    goals |= {Goal(GoalKind.TRIGGER, event_kind): False for event_kind in faults.events or ()}
-    if faults.kinds:
-        goals[EFFECT] = False
-    return goals
-
-
 def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, bool], kinds: KindRegistry) -> Goals:
     """Return the goals of an example: those that its property has `declared`, and those of plugins and assertions."""
     goals = {**declared, CLAIM: bool(run.verdicts) or declared.get(CLAIM, False)}
@@ -220,6 +246,8 @@ def goals_of_run(run: Run, counters: Mapping[str, int], declared: Mapping[Goal, 
     for goal in declared:
         if goal.kind == GoalKind.TRIGGER:
             goals[goal] = bool(counters.get(f"event:{goal.subject}"))
+            if goals[goal]:
+                goals.setdefault(Goal(GoalKind.FOLLOWED, goal.subject), False)
     add_goals(goals, coverage.goals)
     for assertion, verdict in zip(run.scenario.assertions, run.verdicts, strict=True):
         decided = _verdict_goal(assertion, run.scenario)

@@ -329,6 +329,10 @@ class Simulation:
         """Return whether each template gives an assertion for a run that ends at this time."""
         return goals_of_templates(self._declared, self._facts(end_ns))
 
+    def followed_events(self) -> list[str]:
+        """Return the kind of each event that has triggered a fault so far."""
+        return [entry.after.event for entry in self._engine.applied_triggers() if not entry.mutation.is_end(self._base)]
+
     def aborted(self, name: str, abort: EngineAbort) -> Run:
         """Return the run up to the error that has aborted it."""
         ended = self._engine.termination or Termination(reason="aborted", at_ns=self.now_ns, detail=str(abort))

@@ -14,15 +14,12 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.search.draws.numbers import favouring, ints, logarithmic, pick, pool
-from simharness.simulator.plugins.fault_classes import CORE_FAULTS
-from simharness.simulator.scenario.mutations import Recovery
+from simharness.simulator.plugins.fault_classes import ENDS
 from simharness.support.errors import ArgumentError
 from simharness.support.units import NS_PER_MS, PPM
 
 _MANY_KINDS: Final = 4
 """With more kinds than this, `subsets` favours small subsets."""
-ENDS: Final = frozenset(kind for kind, cls in CORE_FAULTS.items() if issubclass(cls, Recovery))
-"""The kinds of mutations that only repair other faults, such as `heal`."""
 
 SHORTEST_OUTAGE_MS: Final = 50
 _LOG_SCALE: Final = (10, 15, 20, 30, 50, 70)

@@ -26,9 +26,9 @@ from typing import Final, NamedTuple
 
 from simharness.search.draws._hypothesis import Draws
 from simharness.search.draws.numbers import POOL, seeds
-from simharness.search.faults.allowed import ENDS, Faults
+from simharness.search.faults.allowed import Faults
 from simharness.search.faults.state import FaultState
-from simharness.simulator.plugins.fault_classes import fault_class
+from simharness.simulator.plugins.fault_classes import ENDS, fault_class
 from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.peers import PeerPause, PeerStop, Restart
 from simharness.support.units import NS_PER_MS

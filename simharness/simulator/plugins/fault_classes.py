@@ -7,7 +7,7 @@ from typing import Final
 from simharness.simulator.plugins.registry import plugin_with, plugins
 from simharness.simulator.scenario.faults import disks, network, peers, relays
 from simharness.simulator.scenario.faults.command import GiveCommand
-from simharness.simulator.scenario.mutations import LOADED_CLASSES, Mutation
+from simharness.simulator.scenario.mutations import LOADED_CLASSES, Mutation, Recovery
 from simharness.support.code_reference import load_reference
 from simharness.support.errors import InputError
 
@@ -22,6 +22,8 @@ _CORE_CLASSES: Final[tuple[type[Mutation], ...]] = (
 )
 CORE_FAULTS: Final[Mapping[str, type[Mutation]]] = {cls.kind: cls for cls in _CORE_CLASSES}
 """The faults and repairs of the core. Searches draw kinds in this order, so reordering them changes what a seed finds."""
+ENDS: Final = frozenset(kind for kind, cls in CORE_FAULTS.items() if issubclass(cls, Recovery))
+"""The kinds of mutations that only repair other faults, such as `heal`."""
 
 
 def named_faults() -> dict[str, type[Mutation]]:

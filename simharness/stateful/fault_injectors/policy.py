@@ -21,9 +21,9 @@ from simharness.search.draws._hypothesis import Draws
 from simharness.search.example.fault_injector import FaultInjector, ScriptedInjector
 from simharness.search.example.fault_timing import FAULT_TIMING, FaultTiming
 from simharness.search.example.simulation import Simulation
-from simharness.search.faults.allowed import ENDS, Faults
+from simharness.search.faults.allowed import Faults
 from simharness.search.nemesis.nemesis import Nemesis
-from simharness.simulator.plugins.fault_classes import fault_class
+from simharness.simulator.plugins.fault_classes import ENDS, fault_class
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.stateful.fault_injectors.after_events import AfterEventsInjector
 from simharness.stateful.fault_injectors.drawn_times import DrawnTimesInjector, Pace
