@@ -37,10 +37,14 @@ class VacuityCheck(Effects):
 
     def applied_to(self, result: BundleResult, scenario: Scenario, kinds: KindRegistry) -> BundleResult:
         """Return the result, with one more verdict if it is a vacuous Pass."""
+        if self._header.expected == "sensitivity-study":
+            return result
         if not result.verdicts or worst_outcome(result.verdicts) != "Pass":
             return result
         counters = count(self.records, scenario, result.verdicts, self)
-        reasons = why_file_is_vacuous(Run(scenario, self.records, result.termination), self._header, counters, kinds)
+        reasons = why_file_is_vacuous(
+            Run(scenario, self.records, result.termination), self._header.effects, counters, kinds
+        )
         if not reasons:
             return result
         note = "; ".join(reasons)

@@ -88,8 +88,8 @@ class ScenarioItem(pytest.Item):
             example, session.kinds, twice=session.options.twice, test_id=self.nodeid, between=report_early
         )
         mismatch = self._find_mismatch(result)
-        if result.verdicts and result.outcome == "Pass":
-            reasons = why_file_is_vacuous(example.run, self.header, result.counters, session.kinds)
+        if result.verdicts and result.outcome == "Pass" and self.header.expected != "sensitivity-study":
+            reasons = why_file_is_vacuous(example.run, self.header.effects, result.counters, session.kinds)
             if reasons:
                 mismatch = f"the run is Inconclusive: {'; '.join(reasons)}"
         if mismatch is not None:

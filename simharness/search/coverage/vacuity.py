@@ -21,7 +21,6 @@ from typing import Final
 from simharness.search.coverage.counters import BY_HAND, coverage_of, injected_kinds, scenario_faults
 from simharness.search.coverage.goals import CLAIM, EFFECT, INJECTED, WORK, Goal, GoalKind, Goals
 from simharness.search.declared_assertions import Declared
-from simharness.search.scenario_header import Header
 from simharness.simulator.checks.counts import EventCount, EventRate
 from simharness.simulator.checks.histories.operations import INVOKE, read_operations
 from simharness.simulator.checks.templates import AssertionTemplate, Facts
@@ -163,17 +162,18 @@ def why_vacuous(total: Mapping[Goal, bool], examples: int, *, is_timed: bool = F
     return [_NO_TIME if is_timed else _NO_EXAMPLE]
 
 
-def why_file_is_vacuous(run: Run, header: Header, counters: Mapping[str, int], kinds: KindRegistry) -> list[str]:
+def why_file_is_vacuous(
+    run: Run, effects: Iterable[str] | None, counters: Mapping[str, int], kinds: KindRegistry
+) -> list[str]:
     """Return the reasons why the run of a scenario file has tested nothing, although all its verdicts are Pass.
 
-    Correct code may miss the other goals in a single run, for example by refusing a request.
+    `effects` is as in the file's `Header`. Correct code may miss the other goals of a search in a single run,
+    for example by refusing a request.
     """
-    if header.expected == "sensitivity-study":
-        return []
     scenario = run.scenario
     effective = effective_kinds(run, counters)
-    if header.effects is not None:
-        idle = [kind for kind in header.effects if kind not in effective]
+    if effects is not None:
+        idle = [kind for kind in effects if kind not in effective]
     else:
         idle = [] if effective or ENDS.issuperset(injected_kinds(scenario)) else ["fault"]
     reasons = [_NO_EFFECT_IN_FILE.format(_join_with_or(idle))] if idle else []
