@@ -1,4 +1,4 @@
-"""A shared module has read the variables that the peer has at its own import, as on Linux."""
+"""A peer's imports see what its program has changed before them, as on Linux, or else the run fails."""
 
 import shutil
 import sys
@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from markupsafe import _speedups
 
+from simharness.support.errors import EngineAbort
 from tests.processes import running
 from tests.processes.executable import support
 
@@ -30,14 +31,43 @@ LIBRARIES = {
     "second_lazy_user.py": "from lazy import LEVEL",
     "native/__init__.py": f"{READ}from . import _speedups",
     "env_loader.py": "import os\ndef load_dotenv(): os.environ.update(OMP_NUM_THREADS='1', LEVEL='1')",
+    "confstore.py": "import functools, os\nLIMIT = 1\n@functools.cache\ndef setting(name): return os.environ.get(name)",
+    "paylib.py": "import confstore\nfrom confstore import LIMIT\nMODE = confstore.setting('PAY_MODE')",
+    "sleeper.py": "from time import sleep\ntry: import plugin\nexcept ImportError: plugin = None",
+    "patcher.py": "import sys, time\ndef patch(): time.sleep = print\ndef vendor(path): sys.path.insert(0, path)",
+    "vendored/reader.py": "LEVEL = 'vendored'",
+    "plugins/plugin.py": "",
     "deprecated.py": "import warnings\nwarnings.warn('old', stacklevel=2)",
 }
 PRELOAD = [
     *("reader", "importer", "second_importer", "mode_reader", "writer", "color_reader", "counter"),
     *("package.part", "package.sibling", "lazy_user", "second_lazy_user", "native"),
+    *("paylib", "sleeper", "patcher"),
 ]
 SET = "os.environ.update(LEVEL='new')\n"
+PAY = "os.environ.update(PAY_MODE='unsafe')\n"
+VENDOR = "import patcher; patcher.vendor(os.path.dirname(patcher.__file__) + '/{}')\n"
+FINDER = """
+class Finder:
+    def find_spec(name, path, target=None):
+        if name == 'reader': raise ImportError(name)
+sys.meta_path.insert(0, Finder)
+try: import importer
+except ImportError as error: print(error)
+"""
 CASES = {
+    "cached_elsewhere": (f"{PAY}import paylib; print(paylib.MODE)", "unsafe"),
+    "cached_in_used_module": (f"import confstore\n{PAY}print(confstore.setting('PAY_MODE'))", "unsafe"),
+    "cached_in_later_module": (f"{PAY}import confstore; print(confstore.setting('PAY_MODE'))", "unsafe"),
+    "extension": (f"{SET}import native; print(native.LEVEL)", "new"),
+    "patch": ("import patcher; patcher.patch(); import sleeper; print(sleeper.sleep is print)", "True"),
+    "constant": ("import confstore; confstore.LIMIT = 2; import paylib; print(paylib.LIMIT)", "2"),
+    "stub": ("sys.modules['plugin'] = os; import sleeper; print(sleeper.plugin is os)", "True"),
+    "path": (f"{VENDOR.format('vendored')}import importer; print(importer.LEVEL)", "vendored"),
+    "optional": (f"{VENDOR.format('plugins')}import sleeper; print(sleeper.plugin.__name__)", "plugin"),
+    "finder": (FINDER, "reader"),
+    "unrelated_path": (f"{VENDOR.format('plugins')}import importer; print('paylib' in sys.modules)", "True"),
+    "unrelated_patch": ("import patcher; patcher.patch(); import importer; print('paylib' in sys.modules)", "True"),
     "absent": (f"{SET}import reader; print(reader.LEVEL)", "new"),
     "deleted": ("del os.environ['MODE']; import mode_reader; print(mode_reader.HAS_MODE)", "False"),
     "all": (f"{SET}import counter; print(counter.COUNT == len(os.environ))", "True"),
@@ -64,7 +94,9 @@ CASES = {
     ),
 }
 """Code, and what it prints on Linux. `exec` hides the code from the search for imports."""
-NODE = "import importlib, os, sys, warnings\ndef main(): exec(sys.argv[1])\nif __name__ == '__main__': main()"
+NODE = (
+    "import importlib, os, sys, warnings\ndef main(): exec(sys.argv[1], globals())\nif __name__ == '__main__': main()"
+)
 SETTINGS = {"preload": PRELOAD, "env": {"MODE": "test"}}
 
 
@@ -95,31 +127,65 @@ def test_a_program_imports_as_on_linux(case: str) -> None:
 
 @pytest.mark.slow
 def test_a_command_imports_as_on_linux() -> None:
-    peers = {case: support.python("app/node.py", code, **SETTINGS) for case, (code, _) in CASES.items()}
+    """Both runtimes have the same check, and each stale case costs a cold start, so a few stand for all."""
+    cases = ("extension", "cached_elsewhere", "path", "write", "set_too_late", "unrelated_path", "traceback", "warning")
+    peers = {case: support.python("app/node.py", CASES[case][0], **SETTINGS) for case in cases}
     ran = support.run(peers)
-    assert {case: ran.printed(case) for case in CASES} == {case: [expected] for case, (_, expected) in CASES.items()}
+    assert {case: ran.printed(case) for case in cases} == {case: [CASES[case][1]] for case in cases}
 
 
-def test_a_stale_extension_fails_the_run_even_if_the_error_is_caught() -> None:
-    ran = running.run("app.node:main", args=[f"{SET}try: import native\nexcept ImportError: pass"], **SETTINGS)
-    (failure,) = ran.of("a", "ProgramFailed")
-    assert "native may read the variable LEVEL on import" in failure["error"]
-    assert "Give LEVEL its final value in `env`" in failure["error"]
+@pytest.mark.parametrize("effect", ["import time; time.sleep(1)", "open('log', 'a').close()"])
+def test_a_program_that_cannot_start_again_aborts_the_run(effect: str) -> None:
+    with pytest.raises(EngineAbort, match="Give LEVEL its final value in `env`"):
+        running.run("app.node:main", args=[f"{effect}\n{SET}try: import reader\nexcept ImportError: pass"], **SETTINGS)
+
+
+def test_a_second_start_of_a_program_repeats_nothing() -> None:
+    ran, again = (running.run("app.node:main", args=[f"print(1)\n{SET}import reader"], **SETTINGS) for _ in range(2))
+    assert (ran.printed(), ran.digest) == (["1"], again.digest)
+
+
+@pytest.mark.slow
+def test_a_command_that_cannot_start_again_fails_even_if_it_catches_the_error(tmp_path: Path) -> None:
+    effects = {
+        "output": "print(1)",
+        "file": "open('log', 'a').close()",
+        "real-file": f"open('{tmp_path}/log', 'a').close()",
+        "event": "import logging; logging.info({'kind': 'Began'})",
+        "fork": "os.fork() and os._exit(os.wait()[1])",
+    }
+    late = f"\n{SET}try: import reader\nexcept ImportError: pass"
+    settings = {**SETTINGS, "writable": [str(tmp_path)]}
+    ran = support.run({name: support.python("app/node.py", code + late, **settings) for name, code in effects.items()})
+    for name in effects:
+        (failure,) = ran.of(name, "ProgramFailed")
+        assert "Give LEVEL its final value in `env`" in failure["error"]
+
+
+@pytest.mark.slow
+def test_a_package_reads_the_peers_version_of_a_project_file(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    (tmp_path / "any-1.dist-info").mkdir()
+    (tmp_path / "configured.py").write_text(f"TEXT = open('{Path.cwd()}/mode.txt').read()")
+    monkeypatch.syspath_prepend(tmp_path)
+    Path("mode.txt").write_text("real")
+    code = "open('mode.txt', 'w').write('own'); import configured; print(configured.TEXT)"
+    assert support.run({"a": support.python("-c", code, directory=str(Path.cwd()))}).printed() == ["own"]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("variable", "is_contained"), [("NPY_DISABLE_CPU_FEATURES", True), ("DISABLE_CPU_FEATURES", False)]
+    ("change", "is_contained"),
+    [
+        ("os.environ['NPY_DISABLE_CPU_FEATURES'] = ''", True),
+        ("os.putenv('NPY_DISABLE_CPU_FEATURES', '')", True),
+        ("os.environ['DISABLE_CPU_FEATURES'] = ''", False),
+    ],
 )
-def test_c_code_that_contains_a_changed_name_is_stale(variable: str, is_contained: bool) -> None:
-    code = f"print('numpy' in sys.modules); os.environ['{variable}'] = ''; import numpy"
+def test_c_code_that_contains_a_changed_name_is_stale(change: str, is_contained: bool) -> None:
+    code = f"shared = 'numpy' in sys.modules; {change}; import numpy; print(shared)"
     ran = running.run("app.node:main", args=[code], preload=["numpy"])
-    # Each peer imports numpy 1 by itself, so its C code reads the new value.
-    is_shared = not version("numpy").startswith("1.")
-    assert ran.printed()[0] == str(is_shared)
-    errors = [failure["error"] for failure in ran.of("a", "ProgramFailed")]
-    assert bool(errors) == (is_shared and is_contained)
-    assert all(f"Give {variable} its final value in `env`" in error for error in errors)
+    # Each peer imports numpy 1 by itself.
+    assert ran.printed() == [str(not is_contained and not version("numpy").startswith("1."))]
 
 
 @pytest.mark.slow
@@ -137,10 +203,3 @@ def test_c_code_is_not_shared_if_the_source_shows_the_change(name: str, change: 
     Path(f"app/{name}.py").write_text(source)
     assert running.run(f"app.{name}:main").printed() == ["1 False"]
     assert support.run({"a": support.python(f"app/{name}.py")}).printed("a") == ["1 False"]
-
-
-def test_the_hooks_of_the_simulator_apply_to_a_module_that_runs_again() -> None:
-    """Otherwise errors in that module would go unnoticed."""
-    hook = "from simharness.processes.guest.hooks import after_import; after_import('reader', lambda m: print(m.LEVEL))"
-    ran = running.run("app.node:main", args=[f"{hook}\n{SET}import reader"], **SETTINGS)
-    assert ran.printed() == ["None", "new"]

@@ -49,7 +49,7 @@ def after_import(name: str, change: Callable[[Any], object]) -> None:
 
     if name in sys.modules:
         change(sys.modules[name])
-    sys.meta_path.insert(0, Finder)  # even a loaded module may run again, see `stale_imports.py`
+    sys.meta_path.insert(0, Finder)  # even a loaded module may run again, as in `importlib.reload`
 
 
 def after_file_import(name: str, change: Callable[[Any], object]) -> None:

@@ -1,4 +1,4 @@
-"""Record what each shared import does with environment variables.
+"""Record the inputs of each shared import: environment variables, and values from other modules.
 
 A *peer* is a simulated machine. Peers are forked from a *template* process, which imports modules before
 the program runs, and so before the program can change a variable. `ImportLog` records the *actions* of
@@ -15,11 +15,12 @@ A *lazy attribute* is one that a package imports on first use, in its `__getattr
 it as a submodule whose only action is that import.
 """
 
+import inspect
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from types import FrameType, ModuleType
+from types import CodeType, FrameType, ModuleType
 from typing import Any, Final, NamedTuple
 
 from simharness.processes.guest.c_libraries import Library, LibraryLoads
@@ -41,6 +42,8 @@ class Read(NamedTuple):
 
     variable: str
     value: str | None
+    helpers: tuple[str, ...] = ()
+    """The other library modules whose functions have made the read, and so may have cached the value."""
 
 
 class Write(NamedTuple):
@@ -60,6 +63,16 @@ class Load(NamedTuple):
 Action = Import | Read | Write | Load
 
 
+class Binding(NamedTuple):
+    """An attribute of another module, or an entry of `sys.modules`, that a module's top-level code names."""
+
+    namespace: Mapping[str, Any]
+    name: str
+    value: object
+    """Its value in the template."""
+    label: str
+
+
 class _LazyImport(NamedTuple):
     """An import by the `__getattr__` of a package."""
 
@@ -75,7 +88,7 @@ class ImportLog:
 
     `ImportWatch` in `sharing.py` owns the log, and enters `recording` once. Inside that block:
 
-    - Its hook on `os.environ` passes each `Read` and `Write` to `add`.
+    - Its hook on `os.environ` calls `add_read`, and passes each `Write` to `add`.
     - Its import hook calls `add_import` before each import, even if the module is already loaded.
     - The log itself adds an `Import` for each module that Python loads, and a `Load` for each new library.
 
@@ -91,6 +104,8 @@ class ImportLog:
         self._loading: list[str] = []
         """The modules that are being imported, outermost first."""
         self._lazy_imports: list[_LazyImport] = []
+        self._code: dict[str, CodeType] = {}
+        """The top-level code of each module that has an import."""
 
     @contextmanager
     def recording(self) -> Iterator[None]:
@@ -126,6 +141,42 @@ class ImportLog:
         if self._loading:
             self.actions[self._loading[-1]].append(action)
 
+    def add_read(self, variable: str, value: str | None) -> None:
+        """Record that the running code reads a variable."""
+        helpers = []
+        frame: FrameType | None = sys._getframe()
+        while frame is not None and frame.f_code.co_name != "<module>":
+            module = frame.f_globals.get("__name__", "")
+            if module in self.actions and module not in self._loading[-1:] and not _is_standard(module):
+                helpers.append(module)
+            frame = frame.f_back
+        self.add(Read(variable, value, tuple(helpers)))
+
+    def bindings(self) -> dict[str, list[Binding]]:
+        """Return what each module has taken from the modules that it imports. Call this after `recording`."""
+        bindings: dict[str, list[Binding]] = {}
+        shared: dict[tuple[str, str], Binding] = {}  # fewer objects, so a peer copies fewer pages when it reads them
+        for module, code in self._code.items():
+            imports = dict.fromkeys(action.module for action in self.actions[module] if isinstance(action, Import))
+            sources = [name for name in imports if name in sys.modules or name in self.actions]
+            names = dict.fromkeys(_top_level_names(code))
+            if ("*",) in code.co_consts:
+                names |= dict.fromkeys(namespace_of(module))
+            found = []
+            for source in sources:
+                if source == "__main__":
+                    continue
+                found.append(
+                    shared.setdefault(("", source), Binding(sys.modules, source, sys.modules.get(source), source))
+                )
+                namespace = namespace_of(source)
+                for name in filter(namespace.__contains__, names):
+                    if _may_be_patched(source, name, namespace[name]):
+                        binding = Binding(namespace, name, namespace[name], f"{source}.{name}")
+                        found.append(shared.setdefault((source, name), binding))
+            bindings[module] = found
+        return bindings
+
     def _add_loads(self) -> None:
         """Record the shared libraries that were loaded since the last action."""
         if self._library_loads is None:
@@ -146,6 +197,8 @@ class ImportLog:
             if frame.f_code.co_name == "__getattr__":
                 self._note_lazy_import(frame, module)
             frame = frame.f_back
+        if frame is not None and self._loading and frame.f_globals.get("__name__") == self._loading[-1]:
+            self._code.setdefault(self._loading[-1], frame.f_code)
 
     def _note_lazy_import(self, frame: FrameType, module: str) -> None:
         """Remember an import by a running `__getattr__`, if that belongs to a module."""
@@ -171,3 +224,23 @@ class ImportLog:
             if is_cached and attribute not in lazy_import.earlier_attributes:
                 name = f"{lazy_import.package}.{attribute}"
                 self.actions.setdefault(name, [Import(lazy_import.package)]).append(Import(lazy_import.module))
+
+
+def _is_standard(module: str) -> bool:
+    return module.partition(".")[0] in sys.stdlib_module_names
+
+
+def _top_level_names(code: CodeType) -> Iterator[str]:
+    """Yield the names and attributes in the code of a module and of its classes, but not of its functions."""
+    yield from code.co_names
+    for constant in code.co_consts:
+        if isinstance(constant, CodeType) and not constant.co_flags & inspect.CO_OPTIMIZED:
+            yield from _top_level_names(constant)
+
+
+def _may_be_patched(module: str, name: str, value: object) -> bool:
+    """Tell whether an attribute is code or a library's constant. A module rebinds its other attributes itself."""
+    if name.startswith("__"):
+        return False
+    is_constant = type(value) in (str, bytes, int, float, bool, tuple) and not name.startswith("_")
+    return callable(value) or (is_constant and not _is_standard(module))

@@ -1,124 +1,156 @@
-"""Import a module again if it was imported in advance with the wrong environment variables.
+"""Notice when a module that was imported in advance differs from what the program would have imported.
 
 A *peer* is a simulated machine. To start quickly, it is forked from a *template* process that has
-already imported its libraries (`sharing.py`). But the peer's program may set a variable before it
-imports a library, and expect the library to see the new value.
+already imported its libraries (`sharing.py`). But the peer's program may change something before it
+imports a library, and expect the library to see that.
 
-A module that the template has imported is *pending* until the peer first imports it too. At that
-moment a real process would run the module, so we replay its actions (`import_log.py`) against the
-peer's environment. There are two outcomes:
+A module of the template is *pending* until the peer first imports it too. At that moment a real
+process would run the module, so we compare the inputs of its import (`import_log.py`) with the peer:
 
-- Each read gives the recorded value. The module's writes take effect, and the peer uses the module.
-- A read gives another value, so the module that made it is *stale*. We discard that module and all
-  pending modules that import it, and Python runs them again.
+- the environment variables that it has read, or that its C code may have read;
+- the functions, classes and constants that it has taken from other modules;
+- the file that an import finds for it (`search_changes.py`).
 
-Reads in C code cannot be recorded, so a `Load` action stands for every variable that a shared library
-may read when it is loaded. C code cannot be loaded again either. If its module is discarded, we *refuse*
-the import, which fails the run. `assigned_variables.py` makes that rare.
+If one differs, the module is *stale*. Importing it again would not help: it may have left the old
+value in any other module, and C code cannot be loaded twice. So the process cannot continue. Its
+runtime starts the program again without shared imports if nothing has seen the program yet, and
+otherwise fails the run. `module_search.py` predicts most changes, which avoids both.
 
-The check makes no system call, and so takes no virtual time.
+The check makes system calls only after a change of `sys.path`.
 """
 
 import os
 import sys
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from importlib.machinery import EXTENSION_SUFFIXES
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NoReturn
 
-from simharness.processes.guest.failures import Failures
+from simharness.processes.guest.hooks import before
 from simharness.processes.guest.import_hook import namespace_of
-from simharness.processes.guest.import_log import Action, Import, Load, Write
-from simharness.processes.shared import frames
+from simharness.processes.guest.import_log import Action, Binding, Import, ImportLog, Load, Read, Write
+from simharness.processes.guest.search_changes import SearchChanges
+from simharness.support import own_package
 
 _TIME_ZONE: Final = "TZ"
 """C code reads it when it converts a time, not when it is loaded. Django always sets it, and libpq's dependencies name it."""
 
 
 class StaleImportError(ImportError):
-    """A stale module cannot be imported again."""
+    """A module is stale, and it is too late to start the program again."""
 
 
 class PendingImports:
-    """The pending modules that use variables, directly or through their imports.
+    """The modules of a template that a peer has not imported yet.
 
-    A template creates this object after its last import, and each peer calls `before_import` on its
-    own copy. A name leaves `_pending` in one of two ways, and never returns:
-
-    - It is *accepted* together with all that it imports, and stays in `sys.modules`. So discarding
-      a pending module never affects a module that is in use.
-    - It is *discarded* together with its pending importers, and removed from `sys.modules` and from
-      its package. Only discarded names are in `_refusals`, and they stay there.
+    A template creates this object after its last import. Each peer calls `start` on its own copy just
+    before its program, and `before_import` for each import. A name leaves `_pending` when it is
+    *accepted*, together with all that it imports.
 
     A name may also be a *lazy attribute*, which a package imports in its `__getattr__`. `_hidden` keeps
-    such attributes out of their packages. Accepting a name puts its value back; discarding it does not.
+    such attributes out of their packages. Accepting a name puts its value back.
 
     Args:
-        actions: See `ImportLog.actions`.
+        log: The finished log of the template's imports.
         machine_variables: The variables that always differ from the template's, such as `HOME`. Many shared
             libraries contain these names, so they do not make a library stale.
     """
 
-    def __init__(self, actions: Mapping[str, Sequence[Action]], machine_variables: Collection[str]) -> None:
+    def __init__(self, log: ImportLog, machine_variables: Collection[str]) -> None:
         self._machine_variables = machine_variables
-        self._importers: dict[str, list[str]] = {}
-        """The direct importers of each module in the template. This never changes."""
-        for module, module_actions in actions.items():
-            for action in module_actions:
-                if isinstance(action, Import) and action.module in actions:
-                    self._importers.setdefault(action.module, []).append(module)
+        self._bindings = log.bindings()
+        self._search = SearchChanges(log.actions)
+        self._on_stale: Callable[[str], NoReturn] | None = None
+        """None until `start`. Only the simulator's own imports come earlier."""
+        self._c_variables: dict[str, str | None] = {}
+        """The changes of the environment that C code sees. `os.putenv` bypasses `os.environ`."""
+        self._is_accepting = False
         self._hidden: dict[str, object] = {}
         """The values of the lazy attributes that were removed from their packages, by dotted name."""
-        self._refusals: dict[str, str] = {}
-        """The error message for each discarded module whose C code cannot be loaded again."""
         self._pending: dict[str, Sequence[Action]] = {}
-        """The actions of each name that is neither accepted nor discarded yet."""
+        """The actions of each name that is not accepted yet."""
+        self._delegated_reads: list[tuple[str, Read]] = []
+        """The reads that a function of another library module has made, each with the module that was being imported."""
+        importers: dict[str, dict[str, None]] = {}
+        for module, actions in log.actions.items():
+            replayed: list[Action] = []
+            for action in actions:
+                if isinstance(action, Import):
+                    if action.module not in log.actions or module in importers.get(action.module, ()):
+                        continue
+                    importers.setdefault(action.module, {})[module] = None
+                replayed.append(action)
+            self._pending[module] = replayed
+            self._delegated_reads += [(module, read) for read in actions if isinstance(read, Read) and read.helpers]
+        for module, actions in log.actions.items():
+            if not all(isinstance(action, Import) for action in actions):
+                self._hide_lazy_attributes(_dependents_of(module, importers))
 
-        for module, module_actions in actions.items():
-            uses_variables = not all(isinstance(action, Import) for action in module_actions)
-            if uses_variables:
-                dependents = self._dependents_of(module, among=actions)
-                self._hide_lazy_attributes(dependents)
-                self._pending.update({name: actions[name] for name in dependents})
+    def start(self, on_stale: Callable[[str], NoReturn]) -> None:
+        """Begin to check. `on_stale` gets a message for the user, and ends the process or raises an error."""
+        self._on_stale = on_stale
+        before(os, "putenv", self._before_change)
+        before(os, "unsetenv", self._before_change)
 
     def before_import(self, module: str) -> None:
-        """Accept or discard a pending module that the peer is about to import.
+        """Accept a module that the peer is about to import, unless it or one of its imports is stale."""
+        if module not in self._pending:
+            return
+        actions = list(self._replay(module))
+        reached = [module, *(action.module for _, action in actions if isinstance(action, Import))]
+        # Accept first, because a finder of the program may import something while we ask it.
+        still_pending = {name: self._pending.pop(name) for name in reached}
+        if self._on_stale and (message := self._why_stale(reached, actions)):
+            self._pending |= still_pending
+            self._on_stale(message)
+        self._is_accepting = True
+        set_variables((action.variable, action.value) for _, action in actions if isinstance(action, Write))
+        self._is_accepting = False
+        for name in reached:
+            if name in self._hidden:
+                package, _, attribute = name.rpartition(".")
+                namespace_of(package).setdefault(attribute, self._hidden.pop(name))
 
-        Raises:
-            StaleImportError: If the module was discarded, and its C code cannot be loaded again.
-        """
-        if module in self._pending:
-            self._accept_or_discard(module)
-        if module in self._refusals:
-            _refuse(self._refusals[module])
+    def _before_change(self, name: str | bytes, value: str | bytes | None = None) -> None:
+        self._c_variables[os.fsdecode(name)] = None if value is None else os.fsdecode(value)
+        if self._on_stale and not self._is_accepting and (message := self._why_helper_is_stale()):
+            self._on_stale(message)
 
-    def _accept_or_discard(self, module: str) -> None:
-        """Accept a module and its imports, or discard the first stale module among them and its importers.
-
-        Writes take effect only if no module is stale. Otherwise Python runs `module` again, and each
-        of its imports that is still pending gets its own check.
-        """
-        reached_modules = [module]
+    def _why_stale(self, reached: Sequence[str], actions: Iterable[tuple[str, Action]]) -> str:
+        """Return why one of the modules that an import reaches is stale, or an empty string."""
         writes: dict[str, str | None] = {}
-        for actor, action in self._replay(module):
-            if isinstance(action, Import):
-                reached_modules.append(action.module)
-            elif isinstance(action, Write):
+        for module, action in actions:
+            if isinstance(action, Write):
                 writes[action.variable] = action.value
-            elif isinstance(action, Load):
-                if variable := self._changed_variable(action, writes):
-                    self._refusals[actor] = _explain_refusal(actor, variable, actor)
-                    self._discard(actor, variable)
-                    return
-            elif writes.get(action.variable, os.environ.get(action.variable)) != action.value:  # a `Read`
-                self._discard(actor, action.variable)
-                return
-        set_variables(writes.items())
-        for name in reached_modules:
-            self._accept(name)
+            elif isinstance(action, Load) and (variable := self._changed_variable(action, writes)):
+                return _explain_variable(module, variable)
+            elif isinstance(action, Read):
+                value = writes.get(action.variable, os.environ.get(action.variable))
+                if value != action.value:
+                    return _explain_variable(module, action.variable)
+        for module in reached:
+            for binding in self._bindings.get(module, ()):
+                if binding.namespace.get(binding.name) is not binding.value and _is_patched(module, binding):
+                    return (
+                        f"{module} uses {binding.label} on import, and the program has replaced that. The simulator has "
+                        f"imported {module} in advance. Import it before the patch"
+                    )
+        if moved := self._search.moved_module(reached):
+            return (
+                f"the program has changed where Python finds {moved}, which the simulator has looked for in advance. "
+                "Name the directory in `python_path`"
+            )
+        return self._why_helper_is_stale()
+
+    def _why_helper_is_stale(self) -> str:
+        """Check the modules in use for a value that they may have cached on behalf of a module that is still pending."""
+        for module, read in self._delegated_reads:
+            has_changed = self._c_variables.get(read.variable, read.value) != read.value
+            if has_changed and module in self._pending and any(name not in self._pending for name in read.helpers):
+                return _explain_variable(module, read.variable)
+        return ""
 
     def _changed_variable(self, load: Load, writes: Mapping[str, str | None]) -> str | None:
         """Return a variable that the library may have read, and that has another value in this peer."""
-        environment = {**os.environ, **writes}
+        environment = {**os.environ, **self._c_variables, **writes}
         for variable in {**environment, **load.environment}:
             if variable in self._machine_variables or variable == _TIME_ZONE:
                 continue
@@ -144,38 +176,6 @@ class PendingImports:
                 stack += [(imported, nested) for nested in reversed(self._pending[imported])]
             yield actor, action
 
-    def _accept(self, module: str) -> None:
-        del self._pending[module]
-        if module in self._hidden:
-            package, _, attribute = module.rpartition(".")
-            namespace_of(package).setdefault(attribute, self._hidden.pop(module))
-
-    def _discard(self, stale: str, variable: str) -> None:
-        """Unload a stale module and its pending importers. `variable` is only for the error message."""
-        for module in self._dependents_of(stale, among=self._pending):
-            del self._pending[module]
-            is_extension = str(namespace_of(module).get("__file__")).endswith(tuple(EXTENSION_SUFFIXES))
-            if (
-                is_extension or module.partition(".")[0] == "torch"
-            ):  # its C code lets a module register things only once
-                self._refusals[module] = _explain_refusal(stale, variable, module)
-            loaded = sys.modules.pop(module, None)
-            package, _, attribute = module.rpartition(".")
-            namespace = namespace_of(package)
-            if loaded is not None and namespace.get(attribute) is loaded:
-                del namespace[attribute]  # or else `from package import module` would still find it
-
-    def _dependents_of(self, module: str, *, among: Collection[str]) -> dict[str, None]:
-        """Return a module and the modules in `among` that import it, directly or indirectly, as an ordered set."""
-        dependents = {module: None}
-        unvisited = [module]
-        while unvisited:
-            for importer in self._importers.get(unvisited.pop(), ()):
-                if importer in among and importer not in dependents:
-                    dependents[importer] = None
-                    unvisited.append(importer)
-        return dependents
-
     def _hide_lazy_attributes(self, dependents: Mapping[str, None]) -> None:
         """Make packages import these names again on first use. A plain `package.name` would bypass the check."""
         for name in dependents:
@@ -195,17 +195,39 @@ def set_variables(values: Iterable[tuple[str, str | None]]) -> None:
             os.environ[variable] = value
 
 
-def _explain_refusal(stale: str, variable: str, native: str) -> str:
+def _dependents_of(module: str, importers: Mapping[str, Iterable[str]]) -> dict[str, None]:
+    """Return a module and the modules that import it, directly or indirectly, as an ordered set."""
+    dependents = {module: None}
+    unvisited = [module]
+    while unvisited:
+        for importer in importers.get(unvisited.pop(), ()):
+            if importer not in dependents:
+                dependents[importer] = None
+                unvisited.append(importer)
+    return dependents
+
+
+def _is_patched(module: str, binding: Binding) -> bool:
+    """Tell whether the program has replaced a value, other than in `module` too, as freezegun does."""
+    if binding.name not in binding.namespace:  # such as a hidden lazy attribute
+        return False
+    value = binding.namespace[binding.name]
+    if type(value) in (str, int, float, bytes) and value == binding.value:
+        return False
+    if namespace_of(module).get(binding.name, binding) is value:
+        return False
+    return not _is_simulator_code(value)
+
+
+def _is_simulator_code(value: object) -> bool:
+    code = getattr(getattr(value, "func", value), "__code__", None)  # a `partial` has `func`
+    if code is not None:
+        return str(code.co_filename).startswith(own_package.PACKAGE)
+    return str(getattr(value, "__module__", "")).startswith("simharness.")
+
+
+def _explain_variable(module: str, variable: str) -> str:
     return (
-        f"{stale} may read the variable {variable} on import, and the program has changed that variable. "
-        f"The simulator has imported {stale} in advance, and cannot load the C code of {native} again. "
-        f"Give {variable} its final value in `env`"
+        f"{module} may read the variable {variable} on import, and the program has changed that variable. "
+        f"The simulator has imported {module} in advance. Give {variable} its final value in `env`"
     )
-
-
-def _refuse(message: str) -> NoReturn:
-    """Fail the run, even if the program catches the error and does without the module."""
-    error = StaleImportError(message)
-    stack = [frames.SourceLine.of(frame) for frame in frames.frames_of(sys._getframe())]
-    Failures.of_process.add_error(error, at=stack)
-    raise error

@@ -84,6 +84,8 @@ class MonitoredProgram:
     """The real signals that the process has sent to itself."""
     power_loss: PowerLostError | None = None
     """Set once a call has lost power. The process has then been told to end its turn."""
+    has_changed_files: bool = False
+    """Whether the process has changed a file other than bytecode."""
     is_disk_slow: bool = False
     """Whether a `SlowDisk` fault is active in this turn."""
     _syncs: dict[int, FinishSync] = field(default_factory=dict)
@@ -286,6 +288,8 @@ class CallMonitor:
                 # Writing to these devices is allowed, but as root this call would alter the real node.
                 raise EscapeError(f"the system call {call.name}({targets[-1]!r})", MACHINE_REMEDY)
         if program is not None:
+            changed = [target for target in targets if target not in DEVICES]
+            program.has_changed_files |= not all(target.startswith(self._template_paths) for target in changed)
             program.disk.before_path_call(call, caller, targets)
         return _RUN_CALL
 

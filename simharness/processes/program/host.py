@@ -4,6 +4,9 @@
 `ProgramHost` supplies the process: it forks one from a *template* with preloaded modules, and
 exchanges one message pair per turn with `guest/turns.py`. It aborts the run if the process hangs,
 crashes, or *escapes* by making a call that would affect the real machine.
+
+If an import of the template turns out to be stale (`processes/guest/stale_imports.py`), the host
+repeats the first turn in a new process, which imports everything itself.
 """
 
 import os
@@ -86,6 +89,8 @@ class ProgramHost(ProcessHost):
         self._template = template
         self._files = files
         self._process: ProgramProcess | None = None
+        self._start: ProgramStart
+        self._is_first_turn = True
         self._has_unseen_files = False
         """Whether `PROGRAM_FILES_UNSEEN` has been recorded for this process."""
         self._sync_times = SyncTimes(record=lambda *_, **__: None)
@@ -96,12 +101,9 @@ class ProgramHost(ProcessHost):
         events = self._recover_disk()
         context = self._context
         config = context.config
-        self._process = self._template.fork(config["turn_seconds"])
-        self._is_running = True
         writable = (str(self._files.directory), *self._template.paths)
         project = project_directories(config)
-        self._template.monitor.allow(self._process.pid, writable, self._files.disk, project)
-        start = ProgramStart(
+        self._start = ProgramStart(
             peer=self.id,
             peers=tuple(peer.id for peer in context.peers),
             entry=config["entry"],
@@ -122,9 +124,31 @@ class ProgramHost(ProcessHost):
             debug_at_ns=self._debug_at_ns(),
             forwarded_ports=config.get("forwarded_ports", {}),
         )
+        self._fork()
+        return events
+
+    def _fork(self) -> None:
+        start = self._start
+        self._process = self._template.fork(self._context.config["turn_seconds"])
+        self._is_running = True
+        self._template.monitor.allow(self._process.pid, start.writable, self._files.disk, start.project)
         with suppress(DisconnectedError):  # the first turn will report why the process died
             self._process.channel.send(start)
-        return events
+
+    def _start_without_imports(self, process: ProgramProcess, message: str, now_ns: int) -> None:
+        """Replace a process that has a stale import. Abort the run if the process has already had an effect."""
+        monitor = self._template.monitor
+        if monitor.is_active:
+            has_changed_files = monitor.programs[process.pid].has_changed_files
+        else:
+            has_changed_files = bool(self._context.config["writable"] or sorted(self._files.directory.iterdir()))
+        if has_changed_files or not self._is_first_turn:
+            remedy = "or run the program as an executable with `env` before its command, which shares no imports"
+            raise self._abort("stale-import", f"{message}, {remedy}", now_ns)
+        self._process = None
+        self._template.kill(process)
+        self._template = self._template.without_imports()
+        self._fork()
 
     def _recover_disk(self) -> list[dict[str, Any]]:
         """Apply a preceding power cut, corruption or reboot to the files. Return the events that list the damage."""
@@ -181,6 +205,10 @@ class ProgramHost(ProcessHost):
             self._raise_for_dead_process(self._process, now_ns)
         finally:
             self._files.disk.before_change = None  # threads of C libraries run between turns, in real time
+        if end.stale_import:
+            self._start_without_imports(self._process, end.stale_import, now_ns)
+            return self._exchange(turn, before_change)
+        self._is_first_turn = False
         monitored.end_turn(end.syncing_threads)
         require_space(self._template.directory)
         if end.opened:

@@ -118,6 +118,7 @@ class TemplateProcess:
             ImportError: If a module of `key.preload` cannot be imported.
         """
         self._server = server
+        self._key = key
         self.directory = server.directory
         self.bytecode = server.bytecode
         self.paths = (str(server.bytecode), *key.writable)
@@ -128,6 +129,10 @@ class TemplateProcess:
         self._imports += [ImportRequest(name) for name in key.preload]
         while not self._try_start(key):
             pass
+
+    def without_imports(self) -> "TemplateProcess":
+        """Return the template with the same settings that imports nothing."""
+        return _template(self._server, self._key._replace(preload=(), optional=()))
 
     @_reporting_dead_process()
     def _try_start(self, key: TemplateKey) -> bool:

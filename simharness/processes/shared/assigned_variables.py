@@ -1,7 +1,7 @@
 """Guess from its source code which environment variables a program changes.
 
-A template does not share an import that reads one of them. The guess only avoids an error: each peer
-checks its imports anyway (`guest/stale_imports.py`), but cannot repeat the import of C code.
+A template does not share an import that reads one of them. The guess only avoids a slow start or an
+error, because each peer checks its imports anyway (`guest/stale_imports.py`).
 """
 
 import re

@@ -12,7 +12,7 @@ patches), because later imports must see that change. For this `app.py`, `import
     sys.path.insert(0, "vendor")
     import redis
 
-Stopping too early is safe, whereas stopping too late changes what the program does.
+This is only a prediction. If it stops too late, the peer notices (`guest/stale_imports.py`).
 `source_steps.py` reduces each file to *steps*: imported names, `Call`s and the marker
 `IMPORT_CHANGE`, in source order. This module locates the files and follows their steps.
 """

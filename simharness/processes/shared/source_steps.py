@@ -9,7 +9,7 @@ that monkey-patches the standard library. Later imports must see such a change.
     sys.path.insert(0, "vendor")   # IMPORT_CHANGE
 
 The analysis is approximate, and may repeat a step. A missed import or a spurious change only makes
-the program start more slowly. A missed change can alter its behaviour.
+the program start more slowly. A peer notices a missed change (`guest/stale_imports.py`).
 
 A `package` argument is the package against which relative imports are resolved.
 """

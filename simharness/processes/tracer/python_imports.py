@@ -10,20 +10,28 @@ module calls `os.getpid()` on import:
 
 Any system call counts as machine-specific unless it is known to be harmless. Wrongly giving up an
 import only costs time, whereas wrongly sharing it gives all peers the same value.
+
+A copy of the template that finds an import stale (`processes/guest/stale_imports.py`) starts again
+by `execve`. It may do so only before its first *effect*, a call that a second start would repeat.
 """
 
+import os
+import re
+import sys
 import time
 from collections import deque
 from contextlib import suppress
 from typing import Final
 
+from simharness.processes.containment.system_calls import WRITE_FLAGS
 from simharness.processes.tracer import system_files
 from simharness.processes.tracer.abi.random import GRND_INSECURE
 from simharness.processes.tracer.calls import signals
 from simharness.processes.tracer.shared.guest_script import CALL_GUEST
 from simharness.processes.tracer.shared.protocol import UnsharedImport
 from simharness.processes.tracer.shared.unshared_imports import remaining_imports
-from simharness.processes.tracer.threads import Thread
+from simharness.processes.tracer.threads import Process, Thread
+from simharness.support import own_package
 from simharness.support.project import is_in_packages
 
 _SAME_ON_ALL_MACHINES: Final = frozenset(
@@ -39,6 +47,19 @@ _PATH_ARGUMENTS: Final = {
     **dict.fromkeys(("openat", "newfstatat", "statx", "faccessat", "faccessat2"), 1),
 }
 """For each system call, the index of its path argument."""
+_WITHOUT_EFFECT: Final = frozenset(
+    {
+        *_SAME_ON_ALL_MACHINES,
+        *("stat", "lstat", "fstat", "newfstatat", "statx", "statfs", "access", "faccessat", "faccessat2"),
+        *("read", "pread64", "lseek", "ioctl", "fcntl", "close", "getdents64", "readlink", "readlinkat", "chdir"),
+        *("clock_gettime", "gettimeofday", "time", "getrandom", "uname", "getpid", "getppid", "mmap"),
+        *("rt_sigaction", "rt_sigprocmask", "rt_sigreturn", "sigaltstack"),
+    }
+)
+"""Besides these, a process may open files for reading. It can get no other descriptor without an effect."""
+_OPEN_FLAGS: Final = {"open": 1, "openat": 2}
+_INSTALLED_PATH: Final = re.compile(r"/(site|dist)-packages/|\.(egg|dist)-info/|\.(py|pyc|so|zip)$")
+"""The files below a project that the import system reads."""
 _MAX_PATH_CHARACTERS: Final = 200
 """Keeps the answer of `next_use` short. The template would repeat a request with a long answer, and miss a use."""
 
@@ -53,24 +74,42 @@ class TemplateImports:
         """The imports that a template has given up."""
         self._uses: deque[str] = deque()
         """The uses that the template has not fetched yet. C code can make several before the signal handler runs."""
+        self.effects: dict[Process, str] = {}
+        """The first effect of each Python process since its command began."""
+        self.cold_starts: set[Process] = set()
+        """The copies that start again, and must not become copies a second time."""
 
     def watch_calls(self, thread: Thread, is_importing: bool) -> None:
         """Request: start or stop watching the system calls of a template's import."""
         self.importing = thread if is_importing else None
         self._uses.clear()  # an abandoned import may have left some
 
-    def note_call(self, thread: Thread) -> None:
-        """Signal the template if its call depends on the machine.
+    def note_call(self, thread: Thread, *, takes_time: bool) -> None:
+        """Signal the template if its call depends on the machine. A call that takes no time reads a real file.
 
         Only the template knows which module made the call.
         """
-        if thread is self.importing and _depends_on_machine(thread):
+        if thread is self.importing and (_depends_on_machine(thread) if takes_time else _is_project_file(thread)):
             self._uses.append(_describe_use(thread))
             signals.send(thread, CALL_GUEST, to_process=False)
 
-    def next_use(self, _thread: Thread) -> str:
-        """Request: take the oldest use that `note_call` has signalled. Return an empty string if none is left."""
-        return self._uses.popleft() if self._uses else ""
+    def note_effect(self, thread: Thread) -> None:
+        """Remember the current call of a process that has had no effect yet, if it is one."""
+        name = thread.call_name
+        only_reads = name in _OPEN_FLAGS and not thread.arguments[_OPEN_FLAGS[name]] & WRITE_FLAGS
+        if not (only_reads or name in _WITHOUT_EFFECT):
+            self.effects[thread.process] = name
+
+    def next_use(self, thread: Thread) -> str:
+        """Request: return a use of the machine that the caller must give up for, or an empty string.
+
+        A template takes the oldest use that was signalled. A copy asks for its first effect, and without one starts again.
+        """
+        if not thread.process.is_warm:
+            return self._uses.popleft() if self._uses else ""
+        if thread.process not in self.effects:
+            self.cold_starts.add(thread.process)
+        return self.effects.get(thread.process, "")
 
     def give_up_import(
         self, _thread: Thread, running: list[str], resource: str, loaded: list[str] | None, path: list[str]
@@ -120,6 +159,18 @@ def _depends_on_machine(thread: Thread) -> bool:
         return _path_read(thread) not in {"/sys/fs/selinux", "/selinux"}
     # Extensions in Rust read `/proc/self/cgroup` to count the processors, and libselinux reads `/proc/filesystems`.
     return not system_files.is_same_on_all_machines(_path_read(thread))
+
+
+def _is_project_file(thread: Thread) -> bool:
+    """Tell whether the current call names a file of the project, of which a peer may have its own version."""
+    if thread.call_name not in _PATH_ARGUMENTS:
+        return False
+    template = thread.machine.start.template
+    path = os.path.normpath(os.path.join(template.working_directory, _path_read(thread)))  # noqa: PTH118  # any text
+    if _INSTALLED_PATH.search(path) or path.startswith((f"{sys.prefix}/", f"{sys.base_prefix}/", own_package.PACKAGE)):
+        return False
+    roots = tuple([f"{root}/" for root in (*template.project, template.working_directory)])
+    return path.startswith(roots) and not os.path.isdir(path)  # noqa: PTH112  # it never raises
 
 
 def _path_read(thread: Thread) -> str:

@@ -31,7 +31,7 @@ _MAY_BE_IGNORED: Final = sum(map(signal_bit, (signal.SIGPIPE, signal.SIGXFSZ, 32
 def describe(thread: Thread, path: str) -> WarmExec | None:
     """Describe the program that `execve` has just loaded from `path`, or return None if it needs a cold start."""
     start = thread.machine.start
-    if not start.children or not is_this_python(path):
+    if not start.children or not is_this_python(path) or thread.process in thread.machine.python.imports.cold_starts:
         return None
     command = _read_strings(thread, "cmdline")
     child = next((child for child in start.children if _runs(command, child)), None)

@@ -56,6 +56,21 @@ def test_each_copy_has_its_own_seed(packages: Path, library: str, draw: str, see
     assert run(peers, seed=2).printed("a")[1] != on_import[0]
 
 
+@pytest.mark.parametrize(
+    "code",
+    [
+        pytest.param("import numpy.random as r; SEED = r.get_state()[1][1]", marks=needs(packages=("numpy",))),
+        pytest.param(
+            "import torch; SEED = torch.initial_seed()", marks=[needs(packages=("torch",)), pytest.mark.nightly]
+        ),
+    ],
+)
+def test_a_package_that_reads_the_seed_runs_in_each_peer(packages: Path, code: str) -> None:
+    (packages / "reads.py").write_text(code)
+    ran = run(dict.fromkeys("ab", python("-c", "import reads; print(reads.SEED)")))
+    assert ran.printed("a") != ran.printed("b")
+
+
 @pytest.mark.parametrize(("first_call", "is_shared"), [("int", True), ("os.getpid", False)])
 def test_a_harmless_use_excuses_no_other(packages: Path, first_call: str, is_shared: bool) -> None:
     """Both calls are made before Python can run a signal handler, as in the C code of another version."""
@@ -81,9 +96,10 @@ def test_tqdm_depends_only_on_its_own_variables(packages: Path, variable: str, p
         (packages / "tqdm" / name).write_text(text)
     code = f"""
         import os, sys
-        print("tqdm" in sys.modules)
+        is_shared = "tqdm" in sys.modules
         os.environ["{variable}"] = "1"
         import tqdm
+        print(is_shared)
         print("TQDM_NCOLS" in tqdm.std.NAMES, tqdm.utils.os is os)
     """
     assert run({"a": python("-c", dedent(code), env={"TQDM_NCOLS": "9"})}).printed() == [printed, "True True"]
@@ -105,9 +121,10 @@ def test_dill_is_shared_unless_the_temporary_directory_changes(
         (packages / "dill" / name).write_text(text)
     code = f"""
         import os, sys
-        print("dill" in sys.modules)
+        is_shared = "dill" in sys.modules
         os.environ["{variable}"] = "/var/tmp"
         import dill
+        print(is_shared)
         print("var" in dill.session.DIRECTORY, "var" in dill.session.gettempdir())
     """
     assert run({"a": python("-c", dedent(code))}).printed() == printed
@@ -116,7 +133,6 @@ def test_dill_is_shared_unless_the_temporary_directory_changes(
 @needs(packages=("torch",))
 @pytest.mark.nightly
 def test_a_stale_module_of_torch_is_refused() -> None:
-    """Running it again would fail with an error that names no variable."""
-    code = "import os, torch; getattr(os, 'environ')['torchinductor_cache_dir'.upper()] = 'x'; import torch._dynamo"
+    code = "import os, torch; print(); getattr(os, 'environ')['torchinductor_cache_dir'.upper()] = 'x'; import torch._dynamo"
     [failure] = run({"a": python("-c", code)}).failures()
     assert "Give TORCHINDUCTOR_CACHE_DIR its final value in `env`" in failure

@@ -165,7 +165,7 @@ def _run_template(program: Program, watch: ImportWatch, descriptor: int) -> NoRe
         gc.collect()
         gc.freeze()
         while True:
-            _execute_command(control, partial(_run_program, program, is_monitored), children)
+            _execute_command(control, partial(_run_program, program, watch, is_monitored), children)
     except (DisconnectedError, ConnectionError):  # the engine has ended
         for pid in children:
             with suppress(OSError):  # see `sandbox.end_with_parent`
@@ -227,13 +227,13 @@ def _import_module(request: ImportRequest) -> str:
     return ""
 
 
-def _run_program(program: Program, is_monitored: bool, descriptor: int) -> NoReturn:
+def _run_program(program: Program, watch: ImportWatch, is_monitored: bool, descriptor: int) -> NoReturn:
     faulthandler.register(DUMP_SIGNAL, file=descriptor)
     channel = Channel(descriptor)
     try:
         if not is_monitored:
             sandbox.deny_calls(Resource.NEW_PROCESS, Resource.SIGNAL)
-        program.run(channel)
+        program.run(channel, watch)
     except DisconnectedError:
         pass
     except BaseException:  # noqa: BLE001  # a bug in the simulator; `run` catches the program's own errors

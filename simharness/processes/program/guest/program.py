@@ -43,6 +43,7 @@ from simharness.processes.guest.debugger import Debugger
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.inspection import Reason, inspect_process
 from simharness.processes.guest.outage_errors import declare_outage_errors, is_exit_after_bug
+from simharness.processes.guest.sharing import ImportWatch
 from simharness.processes.guest.thread_tracing import trace_threads
 from simharness.processes.net.socket_faults import SocketFaults
 from simharness.processes.net.stack import Stack
@@ -136,7 +137,7 @@ class Program:
         deadlocks.install(threading.get_ident)
         unmocked.protect_modules()
 
-    def run(self, channel: Channel) -> NoReturn:
+    def run(self, channel: Channel, watch: ImportWatch) -> NoReturn:
         """Run the program that the engine names, then keep serving its network stack until killed."""
         start = _decode_start(channel.receive())
         object_hashes.start_program()
@@ -148,6 +149,7 @@ class Program:
 
         self._turns.begin_turn()  # may already call those callbacks
         self._install_debugger(start)
+        watch.start_program(partial(_end_for_stale_import, channel))
         try:
             main = _load(start.entry)
         except BaseException as error:  # an import can raise anything, including `SystemExit`
@@ -296,6 +298,13 @@ class Program:
             self.log.add(PROGRAM_WAITING, places=inspection.places)
             self.log.is_closed = inspection.holds_errors
         return inspection.holds_errors
+
+
+def _end_for_stale_import(channel: Channel, message: str) -> NoReturn:
+    try:
+        channel.send(TurnEnd(packets=[], events=[], wake_ns=None, stale_import=message))
+    finally:
+        real.exit_process(0)
 
 
 def _describe_threads(scheduler: ThreadScheduler) -> waiters.Threads:

@@ -9,7 +9,7 @@ as another version may make, still keeps the library from being shared. `Numeric
 the uses that are not harmless, including those of the packages that torch imports.
 
 Both also seed a global random generator, so each copy of the template seeds it again. An
-import that draws from such a generator, or seeds it on purpose, is not shared. It then runs in
+import that draws from such a generator, seeds it or reads its state is not shared. It then runs in
 each peer, after the copy has got its seed.
 """
 
@@ -24,6 +24,7 @@ from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 
 from simharness.processes.guest.hooks import after_file_import
+from simharness.processes.guest.type_entries import replace_in_type
 
 HARMLESS_USES: Final = (
     # The Fortran runtime of OpenBLAS chooses buffers for the standard streams, which numpy never uses through it.
@@ -52,16 +53,23 @@ TORCHRUN_VARIABLES: Final = (
 class _Generator(NamedTuple):
     """How to use the global generator of a module."""
 
+    instance: Callable[[Any], object]
+    readers: tuple[str, ...]
+    """Its methods that show the seed. The module may have them too, as bound methods."""
     state: Callable[[Any], object]
     seed: Callable[[Any], object]
 
 
 _GENERATORS: Final = {
     "numpy.random": _Generator(
+        instance=lambda module: module.mtrand._rand,
+        readers=("get_state", "__getstate__"),
         state=lambda module: [part.tolist() if hasattr(part, "tolist") else part for part in module.get_state()],
         seed=lambda module: module.seed(),
     ),
     "torch": _Generator(
+        instance=lambda module: module.default_generator,
+        readers=("get_state", "initial_seed", "clone_state"),
         state=lambda module: module.default_generator.get_state().tolist(),
         seed=lambda module: module.default_generator.seed(),
     ),
@@ -76,6 +84,7 @@ class NumericLibraries:
 
     def __init__(self) -> None:
         self._is_template = True
+        self._state_reads = 0
         self._checks: list[Callable[[], bool]] = []
         """For each generator, tells whether its state has changed since its module was imported."""
         self._repairs = ExitStack()
@@ -89,8 +98,11 @@ class NumericLibraries:
         self._after_shared_import("tqdm.std", _read_variables_of_tqdm)
 
     def has_used_generator(self) -> bool:
-        """Return whether an import has drawn from a global generator, or seeded it."""
-        return any(has_changed() for has_changed in self._checks)
+        """Return whether an import has drawn from a global generator, seeded it or read its state."""
+        was_read = self._state_reads > 0
+        has_changed = any(check() for check in self._checks)
+        self._state_reads = int(was_read)  # the checks read it too
+        return was_read or has_changed
 
     def start_copy(self) -> None:
         """Seed the generators from the machine, as an import would."""
@@ -104,6 +116,23 @@ class NumericLibraries:
         first_state = generator.state(module)
         self._checks.append(lambda: generator.state(module) != first_state)
         self._repairs.callback(generator.seed, module)
+        instance = generator.instance(module)
+        for name in generator.readers:
+            if name in vars(type(instance)):
+                self._watch_reader(module, instance, name)
+
+    def _watch_reader(self, module: Any, instance: object, name: str) -> None:
+        kind = type(instance)
+        original = vars(kind)[name]
+
+        def read(generator: object, *arguments: object, **named: object) -> object:
+            self._state_reads += generator is instance
+            return original(generator, *arguments, **named)
+
+        replace_in_type(kind, {name: read})
+        self._repairs.callback(replace_in_type, kind, {name: original})
+        if getattr(vars(module).get(name), "__self__", None) is instance:
+            setattr(module, name, getattr(instance, name))
 
     def _defer_dummy_index(self, module: Any) -> None:
         """Give each copy its own random start index for the `Dummy` symbols of sympy, which torch imports."""
@@ -122,7 +151,6 @@ class NumericLibraries:
             return probe()
 
         tempfile.gettempdir = gettempdir
-        self._repairs.callback(setattr, tempfile, "gettempdir", probe)
 
 
 def _hide_other_variables_from_tqdm(utils: Any) -> None:

@@ -20,11 +20,16 @@ import signal
 import sys
 import sysconfig
 import threading
+from collections.abc import Mapping
 from types import FrameType
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from simharness.processes.guest import object_hashes, randomness, sharing
+from simharness.processes.guest.failures import Failures
+from simharness.processes.guest.hooks import before
+from simharness.processes.guest.stale_imports import StaleImportError
 from simharness.processes.shared import frames
+from simharness.processes.shared.event_log import EventLog
 from simharness.processes.tracer.guest import (
     guest_coverage,
     guest_random,
@@ -103,7 +108,36 @@ def main() -> None:
     threading.main_thread()._set_native_id()  # type: ignore[attr-defined]  # private, so it has no stub
     gc.enable()
     _tag, kind, target, arguments = start["python"]  # a serialised `PythonStart`
+    importer.watch.start_program(_ColdStart(start, process._log).on_stale)
     process.run(kind, target, arguments, start=start)
+
+
+class _ColdStart:
+    """Starts a copy again as a new Python if one of its imports is stale, unless that would repeat an effect.
+
+    The tracer knows the effects of system calls. Only the copy knows that it has forked, or recorded an event.
+    """
+
+    def __init__(self, start: Mapping[str, Any], log: EventLog) -> None:
+        self._start = start
+        self._is_too_late = False
+        os.register_at_fork(after_in_child=self._note_effect)
+        before(log, "record", self._note_effect)
+
+    def _note_effect(self, *_arguments: object, **_named: object) -> None:
+        self._is_too_late = True
+
+    def on_stale(self, message: str) -> NoReturn:
+        """Start again, or else fail the run, even if the program catches the error and does without the module."""
+        start = self._start
+        if not self._is_too_late and not request("next_use"):
+            os.chdir(start["working_directory"])
+            os.execve(sys.executable if start["is_exec"] else start["program"], start["command"], start["env"])  # noqa: S606  # its own command
+        error = StaleImportError(f"{message}, or put `env` before the command, which then shares no imports")
+        Failures.of_process.add_error(
+            error, at=[frames.SourceLine.of(frame) for frame in frames.frames_of(sys._getframe())]
+        )
+        raise error
 
 
 def _reopen_standard_streams() -> None:
