@@ -18,10 +18,12 @@ For an open file, `before_descriptor_call` does all that is needed. `handler.py`
 handlers return.
 """
 
+import ctypes
 import errno
 import os
 import posixpath
 import stat
+from contextlib import suppress
 from typing import Final
 
 from simharness.processes.containment.system_calls import WRITE_FLAGS, PathArgument, need_of_open
@@ -43,6 +45,7 @@ from simharness.processes.tracer.calls.path_arguments import (
     store_path,
 )
 from simharness.processes.tracer.file_system import CHANGING_CALLS, FifoEnd, Location
+from simharness.processes.tracer.ptrace import system_call
 from simharness.processes.tracer.instructions import after_loading
 from simharness.processes.tracer.shared import bytecode
 from simharness.processes.tracer.threads import Thread, Waiting
@@ -238,7 +241,9 @@ def _set_times(thread: Thread) -> HandlerResult:
     name = thread.call_name
     arguments = thread.arguments
     target = _prepare_changed_paths(thread, thread.arguments)[0]
-    record = thread.machine.files.disk_of(target).record(_status_of_changed(thread, target))
+    status = _status_of_changed(thread, target)
+    record = thread.machine.files.disk_of(target).record(status)
+    omits_access = False
     address = arguments[1 if name in {"utime", "utimes"} else 2]
     if not address:
         seconds = 0
@@ -248,7 +253,8 @@ def _set_times(thread: Thread) -> HandlerResult:
         fraction = 0
     else:
         # The older calls pass `struct timeval`, which has the same layout but counts microseconds.
-        _accessed, modified = Timespec.read_array(thread, address, 2)
+        accessed, modified = Timespec.read_array(thread, address, 2)
+        omits_access = accessed.nsec == UTIME_OMIT
         seconds = modified.sec
         fraction = modified.nsec
     if fraction == UTIME_NOW:
@@ -256,7 +262,21 @@ def _set_times(thread: Thread) -> HandlerResult:
     elif fraction != UTIME_OMIT:
         unit_ns = 1 if name == "utimensat" else 1_000
         record.modified_ns = seconds * _NS_PER_SECOND + fraction * unit_ns
+    if target not in DEVICES:
+        _notify_watchers(target, status, omits_access=omits_access, omits_modified=fraction == UTIME_OMIT)
     return 0
+
+
+def _notify_watchers(target: str, status: os.stat_result, *, omits_access: bool, omits_modified: bool) -> None:
+    """Give a real file the times that it already has, so that Linux sends the inotify event of the guest's call."""
+    times = []
+    for is_omitted, time_ns in ((omits_access, status.st_atime_ns), (omits_modified, status.st_mtime_ns)):
+        times += (0, UTIME_OMIT) if is_omitted else divmod(time_ns, _NS_PER_SECOND)
+    buffer = (ctypes.c_long * len(times))(*times)
+    path = ctypes.create_string_buffer(os.fsencode(target))
+    with suppress(OSError):  # the file of a descriptor may have been deleted
+        if os.path.samestat(os.lstat(target), status):
+            system_call("utimensat", AT_FDCWD, ctypes.addressof(path), ctypes.addressof(buffer), AT_SYMLINK_NOFOLLOW)
 
 
 @handles("ftruncate", "fallocate", "fsync", "fdatasync")
