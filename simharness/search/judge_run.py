@@ -26,7 +26,7 @@ import msgspec
 
 from simharness.search.coverage.counters import count
 from simharness.search.coverage.goals import Goal, Goals
-from simharness.search.coverage.vacuity import goals_of_run
+from simharness.search.coverage.vacuity import effective_kinds, goals_of_run
 from simharness.search.failures import ENGINE_ABORT, NONDETERMINISM, SNAPSHOT_DIFFERS, Failure
 from simharness.search.faults.effects import Effects
 from simharness.search.shrink.signature import abort_label
@@ -92,6 +92,16 @@ def run_example(scenario: Scenario, kinds: KindRegistry, limits: Limits = DEFAUL
     with using_recording(recording):
         run = simulate(scenario, kinds, catch_abort=True, observer=observer, limits=limits)
     return Example(run, effects, limits, recording=recording)
+
+
+def run_for_effects(
+    scenario: Scenario, kinds: KindRegistry, limits: Limits = DEFAULT_LIMITS
+) -> tuple[Run, tuple[str, ...]]:
+    """Run a scenario. Also return the kinds of its faults that had an effect, for the header of its file."""
+    effects = Effects()
+    observer = effects if faults_of(scenario) else None
+    run = simulate(scenario, kinds, catch_abort=True, observer=observer, limits=limits)
+    return run, effective_kinds(run, count(run.records, run.scenario, (), effects))
 
 
 def without_debugger(example: Example, kinds: KindRegistry, scenario: Scenario) -> Example:

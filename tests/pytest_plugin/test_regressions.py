@@ -63,6 +63,7 @@ def test_a_shrunk_file_after_edits_of_the_code(tmp_path: Path, monkeypatch: pyte
     Path("found.toml").write_text(_SCENARIO)
     assert main(["shrink", "found.toml", "--out", "shrunk.toml"]) == 0
     assert sim.load("shrunk.toml").duration_ns == 2_000_000_000
+    assert "\n# effects: peer_pause\n" in Path("shrunk.toml").read_text()
     Path("scenarios").mkdir()
     for name, (code, expected, _) in edits.items():
         Path(f"late_{name}.py").write_text(code)

@@ -7,7 +7,7 @@ far is still saved, so that the user can continue from it.
 
 import argparse
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing
 from functools import partial
 from pathlib import Path
@@ -18,6 +18,7 @@ from simharness.cli.default_paths import default_name
 from simharness.cli.exit_codes import INCONCLUSIVE, PASSED
 from simharness.cli.view_files import write_failure_page
 from simharness.report.story.run_report import RunReport, record_run
+from simharness.search.judge_run import run_for_effects
 from simharness.search.shrink.shrinker import Progress, Shrinker, Shrunk
 from simharness.search.workers import Workers, available_cores
 from simharness.simulator.bundle.files import check_output_file, write_file
@@ -74,7 +75,10 @@ def run(args: argparse.Namespace) -> int:
         raise InputError(file=printable(args.file), field=error.problem.field, rule=error.problem.rule) from None
 
     shrunk = outcome.shrunk
-    write_file(path, (_file_header(args.file, shrunk) + emit(shrunk.scenario, brief=True)).encode())
+    effects: tuple[str, ...] = ()
+    if outcome.interrupt is None:
+        _, effects = from_recording(outcome.recording, partial(run_for_effects, shrunk.scenario, kinds))
+    write_file(path, (_file_header(args.file, shrunk, effects) + emit(shrunk.scenario, brief=True)).encode())
     if args.json:
         formatting.print_json(_as_json(scenario, shrunk, path))
     else:
@@ -157,15 +161,16 @@ def _suggest_settings(before: Scenario, after: Scenario) -> Iterator[str]:
         yield "all peers stay. If correct code passes with N peers, add `min_peers = N` under [shrink]"
 
 
-def _file_header(file: str, shrunk: Shrunk) -> str:
+def _file_header(file: str, shrunk: Shrunk, effects: Sequence[str]) -> str:
     """Return the comment that tells pytest which failure to expect from the file."""
+    effects_line = f"# effects: {', '.join(effects)}\n" if effects else ""
     return (
         f"{_FILE_MARK}{printable(Path(file).name)}.\n"
         "#\n"
         f"# reproduces: {printable(str(shrunk.failure.signature))}\n"
         "# expected: fail-until-fix\n"
         f"# failure: {printable(shrunk.failure.label)}\n"
-        "# extends: none\n\n"
+        f"{effects_line}# extends: none\n\n"
     )
 
 
