@@ -45,8 +45,8 @@ from simharness.processes.tracer.calls.path_arguments import (
     store_path,
 )
 from simharness.processes.tracer.file_system import CHANGING_CALLS, FifoEnd, Location
-from simharness.processes.tracer.ptrace import system_call
 from simharness.processes.tracer.instructions import after_loading
+from simharness.processes.tracer.ptrace import system_call
 from simharness.processes.tracer.shared import bytecode
 from simharness.processes.tracer.threads import Thread, Waiting
 from simharness.processes.tracer.virtual_files import link_of
