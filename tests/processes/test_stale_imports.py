@@ -34,6 +34,7 @@ LIBRARIES = {
     "confstore.py": "import functools, os\nLIMIT = 1\n@functools.cache\ndef setting(name): return os.environ.get(name)",
     "paylib.py": "import confstore\nfrom confstore import LIMIT\nMODE = confstore.setting('PAY_MODE')",
     "sleeper.py": "from time import sleep\ntry: import plugin\nexcept ImportError: plugin = None",
+    "namesake.py": "import time\nclass Backend:\n    def sleep(self): time.sleep(1)",
     "patcher.py": "import sys, time\ndef patch(): time.sleep = print\ndef vendor(path): sys.path.insert(0, path)",
     "vendored/reader.py": "LEVEL = 'vendored'",
     "plugins/plugin.py": "",
@@ -42,7 +43,7 @@ LIBRARIES = {
 PRELOAD = [
     *("reader", "importer", "second_importer", "mode_reader", "writer", "color_reader", "counter"),
     *("package.part", "package.sibling", "lazy_user", "second_lazy_user", "native"),
-    *("paylib", "sleeper", "patcher"),
+    *("paylib", "sleeper", "namesake", "patcher"),
 ]
 SET = "os.environ.update(LEVEL='new')\n"
 PAY = "os.environ.update(PAY_MODE='unsafe')\n"
@@ -66,8 +67,12 @@ CASES = {
     "path": (f"{VENDOR.format('vendored')}import importer; print(importer.LEVEL)", "vendored"),
     "optional": (f"{VENDOR.format('plugins')}import sleeper; print(sleeper.plugin.__name__)", "plugin"),
     "finder": (FINDER, "reader"),
+    "mock": (
+        "from unittest import mock\nwith mock.patch('time.sleep'): import sleeper\nprint('paylib' in sys.modules)",
+        "True",
+    ),
     "unrelated_path": (f"{VENDOR.format('plugins')}import importer; print('paylib' in sys.modules)", "True"),
-    "unrelated_patch": ("import patcher; patcher.patch(); import importer; print('paylib' in sys.modules)", "True"),
+    "unrelated_patch": ("import patcher; patcher.patch(); import namesake; print('paylib' in sys.modules)", "True"),
     "absent": (f"{SET}import reader; print(reader.LEVEL)", "new"),
     "deleted": ("del os.environ['MODE']; import mode_reader; print(mode_reader.HAS_MODE)", "False"),
     "all": (f"{SET}import counter; print(counter.COUNT == len(os.environ))", "True"),

@@ -15,6 +15,7 @@ A *lazy attribute* is one that a package imports on first use, in its `__getattr
 it as a submodule whose only action is that import.
 """
 
+import dis
 import inspect
 import os
 import sys
@@ -27,6 +28,8 @@ from simharness.processes.guest.c_libraries import Library, LibraryLoads
 from simharness.processes.guest.import_hook import namespace_of
 
 _MACHINERY: Final = vars(sys.modules["_frozen_importlib"])
+_IMPORT_ALL: Final = ("*",)
+_ATTRIBUTE_READS: Final = ("IMPORT_FROM", "LOAD_ATTR", "LOAD_METHOD")
 _LOAD_FUNCTION: Final = "_find_and_load_unlocked"
 """Python calls this function for each module that is not loaded yet, even if C code imports it."""
 
@@ -153,14 +156,14 @@ class ImportLog:
         self.add(Read(variable, value, tuple(helpers)))
 
     def bindings(self) -> dict[str, list[Binding]]:
-        """Return what each module has taken from the modules that it imports. Call this after `recording`."""
+        """Return what each module may have taken from the modules that it imports. Call this after `recording`."""
         bindings: dict[str, list[Binding]] = {}
         shared: dict[tuple[str, str], Binding] = {}  # fewer objects, so a peer copies fewer pages when it reads them
         for module, code in self._code.items():
             imports = dict.fromkeys(action.module for action in self.actions[module] if isinstance(action, Import))
             sources = [name for name in imports if name in sys.modules or name in self.actions]
-            names = dict.fromkeys(_top_level_names(code))
-            if ("*",) in code.co_consts:
+            names = dict.fromkeys(name for part in _top_level_code(code) for name in part.co_names)
+            if _IMPORT_ALL in code.co_consts:
                 names |= dict.fromkeys(namespace_of(module))
             found = []
             for source in sources:
@@ -176,6 +179,16 @@ class ImportLog:
                         found.append(shared.setdefault((source, name), binding))
             bindings[module] = found
         return bindings
+
+    def uses(self, module: str, binding: Binding) -> bool:
+        """Tell whether a module reads one of its `bindings`, and does not just have a function of that name. This is slow."""
+        code = self._code[module]
+        if binding.namespace is sys.modules:
+            return True
+        if _IMPORT_ALL in code.co_consts and namespace_of(module).get(binding.name) is binding.value:
+            return True
+        instructions = (instruction for part in _top_level_code(code) for instruction in dis.get_instructions(part))
+        return any(item.opname in _ATTRIBUTE_READS and item.argval == binding.name for item in instructions)
 
     def _add_loads(self) -> None:
         """Record the shared libraries that were loaded since the last action."""
@@ -230,12 +243,12 @@ def _is_standard(module: str) -> bool:
     return module.partition(".")[0] in sys.stdlib_module_names
 
 
-def _top_level_names(code: CodeType) -> Iterator[str]:
-    """Yield the names and attributes in the code of a module and of its classes, but not of its functions."""
-    yield from code.co_names
+def _top_level_code(code: CodeType) -> Iterator[CodeType]:
+    """Yield the code of a module and of its classes, but not of its functions."""
+    yield code
     for constant in code.co_consts:
         if isinstance(constant, CodeType) and not constant.co_flags & inspect.CO_OPTIMIZED:
-            yield from _top_level_names(constant)
+            yield from _top_level_code(constant)
 
 
 def _may_be_patched(module: str, name: str, value: object) -> bool:

@@ -22,16 +22,19 @@ The check makes system calls only after a change of `sys.path`.
 import os
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Final, NoReturn
+from functools import partial
+from types import FunctionType, MethodType
+from typing import Any, Final, NoReturn
 
 from simharness.processes.guest.hooks import before
 from simharness.processes.guest.import_hook import namespace_of
 from simharness.processes.guest.import_log import Action, Binding, Import, ImportLog, Load, Read, Write
 from simharness.processes.guest.search_changes import SearchChanges
-from simharness.support import own_package
 
 _TIME_ZONE: Final = "TZ"
 """C code reads it when it converts a time, not when it is loaded. Django always sets it, and libpq's dependencies name it."""
+_EXEMPT_PACKAGES: Final = ("simharness.", "unittest.mock.", "mock.", "freezegun.")
+"""A test double is temporary. In a pytest session, an earlier test may have imported the module without it."""
 
 
 class StaleImportError(ImportError):
@@ -56,6 +59,7 @@ class PendingImports:
 
     def __init__(self, log: ImportLog, machine_variables: Collection[str]) -> None:
         self._machine_variables = machine_variables
+        self._log = log
         self._bindings = log.bindings()
         self._search = SearchChanges(log.actions)
         self._on_stale: Callable[[str], NoReturn] | None = None
@@ -98,7 +102,7 @@ class PendingImports:
         reached = [module, *(action.module for _, action in actions if isinstance(action, Import))]
         # Accept first, because a finder of the program may import something while we ask it.
         still_pending = {name: self._pending.pop(name) for name in reached}
-        if self._on_stale and (message := self._why_stale(reached, actions)):
+        if self._on_stale and (message := self._why_variable_differs(actions) or self._why_stale(reached)):
             self._pending |= still_pending
             self._on_stale(message)
         self._is_accepting = True
@@ -114,8 +118,8 @@ class PendingImports:
         if self._on_stale and not self._is_accepting and (message := self._why_helper_is_stale()):
             self._on_stale(message)
 
-    def _why_stale(self, reached: Sequence[str], actions: Iterable[tuple[str, Action]]) -> str:
-        """Return why one of the modules that an import reaches is stale, or an empty string."""
+    def _why_variable_differs(self, actions: Iterable[tuple[str, Action]]) -> str:
+        """Return which variable has another value than an import has seen, or an empty string."""
         writes: dict[str, str | None] = {}
         for module, action in actions:
             if isinstance(action, Write):
@@ -126,9 +130,15 @@ class PendingImports:
                 value = writes.get(action.variable, os.environ.get(action.variable))
                 if value != action.value:
                     return _explain_variable(module, action.variable)
+        return ""
+
+    def _why_stale(self, reached: Sequence[str]) -> str:
+        """Return any other reason why one of the modules that an import reaches is stale, or an empty string."""
         for module in reached:
             for binding in self._bindings.get(module, ()):
-                if binding.namespace.get(binding.name) is not binding.value and _is_patched(module, binding):
+                if binding.namespace.get(binding.name) is binding.value:
+                    continue
+                if _is_patched(module, binding) and self._log.uses(module, binding):
                     return (
                         f"{module} uses {binding.label} on import, and the program has replaced that. The simulator has "
                         f"imported {module} in advance. Import it before the patch"
@@ -216,14 +226,18 @@ def _is_patched(module: str, binding: Binding) -> bool:
         return False
     if namespace_of(module).get(binding.name, binding) is value:
         return False
-    return not _is_simulator_code(value)
+    return not _is_exempt(value)
 
 
-def _is_simulator_code(value: object) -> bool:
-    code = getattr(getattr(value, "func", value), "__code__", None)  # a `partial` has `func`
-    if code is not None:
-        return str(code.co_filename).startswith(own_package.PACKAGE)
-    return str(getattr(value, "__module__", "")).startswith("simharness.")
+def _is_exempt(value: Any) -> bool:
+    """Tell whether a replacement is a hook of the simulator, or a test double. It may be a proxy, so go by its type."""
+    if issubclass(type(value), partial):
+        value = value.func
+    if type(value) in (FunctionType, MethodType):
+        module = getattr(value, "__globals__", {}).get("__name__")  # `functools.wraps` overwrites `__module__`
+    else:
+        module = (value if issubclass(type(value), type) else type(value)).__module__
+    return f"{module}.".startswith(_EXEMPT_PACKAGES)
 
 
 def _explain_variable(module: str, variable: str) -> str:

@@ -182,7 +182,7 @@ def test_the_package_with_the_first_schema_of_pydantic_is_shared(framework: Path
         "",
         "import rich",
         "pydantic.TypeAdapter(int)",
-        pytest.param("create({'type': 'int'}, int, '', '', 'TypeAdapter')", marks=late_signal),
+        "create({'type': 'int'}, int, '', '', 'TypeAdapter')",
     ],
 )
 def test_harmless_code_does_not_excuse_the_line_before_it(next_line: str, framework: Path) -> None:
