@@ -269,7 +269,7 @@ def _set_times(thread: Thread) -> HandlerResult:
 
 def _notify_watchers(target: str, status: os.stat_result, *, omits_access: bool, omits_modified: bool) -> None:
     """Give a real file the times that it already has, so that Linux sends the inotify event of the guest's call."""
-    times = []
+    times: list[int] = []
     for is_omitted, time_ns in ((omits_access, status.st_atime_ns), (omits_modified, status.st_mtime_ns)):
         times += (0, UTIME_OMIT) if is_omitted else divmod(time_ns, _NS_PER_SECOND)
     buffer = (ctypes.c_long * len(times))(*times)
