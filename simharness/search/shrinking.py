@@ -21,7 +21,7 @@ from msgspec import structs
 from simharness.search.distinct_failures import DistinctFailures, is_expected
 from simharness.search.drawn_origin import DrawnOrigin
 from simharness.search.failures import NONDETERMINISM, Failure
-from simharness.search.judge_run import abort_failure, rerun_and_diff
+from simharness.search.judge_run import abort_failure, rerun_and_diff, run_for_effects
 from simharness.search.session_options import Session
 from simharness.search.shrink.origin import Origin
 from simharness.search.shrink.shrinker import NOT_CONFIRMED, Progress, Shrinker, Shrunk
@@ -154,13 +154,13 @@ def _confirm_failure(scenario: Scenario, original: Failure, kinds: KindRegistry,
     if original.kind == NONDETERMINISM:
         return structs.replace(original, scenario=scenario)
     recording = copy(original.recording)
-    run = from_recording(recording, partial(simulate, scenario, kinds, limits=limits, catch_abort=True))
+    run, effects = from_recording(recording, partial(run_for_effects, scenario, kinds, limits))
     if run.abort is not None:
         aborted = abort_failure(run.abort, scenario, test_id=original.test_id, limits=limits)
-        return structs.replace(aborted, recording=recording)
+        return structs.replace(aborted, recording=recording, effects=effects)
     failure = failure_from_verdicts(
         run.verdicts, run.records, property_name=original.property_name, scenario=scenario, test_id=original.test_id
     )
     if failure is None:
         return None
-    return structs.replace(failure, digest=run.digest, recording=recording)
+    return structs.replace(failure, digest=run.digest, recording=recording, effects=effects)
