@@ -2,15 +2,17 @@
 
 from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
 from hypothesis import strategies as st
+from msgspec import Meta
 
 import simharness as sim
 from simharness.extension import Kind
 from simharness.scenario import LinkPolicy, RelayDecl
+from simharness.support.checked import checked
 from simharness.support.errors import ArgumentError
-from simharness.support.safe_repr import shown
+from simharness.support.value_types import PositiveInt
 
 MIN_PEERS: Final = 3
 """An indirect probe needs a third member."""
@@ -19,6 +21,7 @@ _MIN_SETTLE_MS: Final = 100
 _LOCAL_NETWORK: Final = sim.links(latency_ms=sim.ints(1, 10))
 
 
+@checked
 @dataclass(frozen=True)
 class Member:
     """How to run one member of the cluster, and what the protocol promises.
@@ -47,10 +50,10 @@ class Member:
 
     kind: Kind | str
     _: KW_ONLY
-    settle_ms: int
-    tolerated_outage_ms: int | None = None
+    settle_ms: Annotated[int, Meta(ge=_MIN_SETTLE_MS)]
+    tolerated_outage_ms: PositiveInt | None = None
     config: Mapping[str, Any] | None = None
-    max_peers: int = 5
+    max_peers: Annotated[int, Meta(ge=MIN_PEERS)] = 5
     link: st.SearchStrategy[LinkPolicy] = _LOCAL_NETWORK
     via: st.SearchStrategy[RelayDecl] | None = None
     suspects_first: bool = False
@@ -59,29 +62,9 @@ class Member:
 
     def __post_init__(self) -> None:
         """Refuse arguments for which no scenario can be generated."""
-        self._check_integer("settle_ms", minimum=_MIN_SETTLE_MS)
-        self._check_integer("max_peers", minimum=MIN_PEERS)
-        self._check_type("config", Mapping | None, "a mapping of settings")
-        self._check_type("link", st.SearchStrategy, "a strategy such as `sim.links(latency_ms=80)`")
-        self._check_type("via", st.SearchStrategy | None, "a strategy such as `sim.strategies.relays()`")
-        self._check_type("suspects_first", bool, "True or False")
-        self._check_type("has_suspect_state", bool, "True or False")
-        self._check_type("dead_is_final", bool, "True or False")
-        if self.tolerated_outage_ms is not None:
-            self._check_integer("tolerated_outage_ms", minimum=1)
-            if self.tolerated_outage_ms >= self.settle_ms:
-                rule = f"must be less than `settle_ms`, {self.settle_ms}, within which a death is detected"
-                raise ArgumentError("Member.tolerated_outage_ms", rule)
-
-    def _check_integer(self, name: str, *, minimum: int) -> None:
-        value = getattr(self, name)
-        if type(value) is not int or value < minimum:
-            raise ArgumentError(f"Member.{name}", f"must be an integer of at least {minimum}, not {shown(value)}")
-
-    def _check_type(self, name: str, expected: Any, description: str) -> None:
-        value = getattr(self, name)
-        if not isinstance(value, expected):
-            raise ArgumentError(f"Member.{name}", f"must be {description}, not {shown(value)}")
+        if self.tolerated_outage_ms is not None and self.tolerated_outage_ms >= self.settle_ms:
+            rule = f"must be less than `settle_ms`, {self.settle_ms}, within which a death is detected"
+            raise ArgumentError("Member.tolerated_outage_ms", rule)
 
     @property
     def settle_ns(self) -> int:
