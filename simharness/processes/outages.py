@@ -3,7 +3,7 @@
 Even correct services answer 500 or crash while their database is down. The orchestrator therefore
 passes their failures to `Outages.judge`, which excuses a failure only if all of these hold:
 
-- What: the failure has a `Symptom`, such as a lost connection or an exit status.
+- What: the failure has a `Symptom`, such as a lost connection or a declared exit (`shared/exits.py`).
 - Where: a fault hit this service, or a service that it talks to directly or indirectly.
 - How: that kind of fault can cause this symptom.
 - When: the fault is active, or ended at most 30 seconds ago. A long fault counts as active until
@@ -12,20 +12,22 @@ passes their failures to `Outages.judge`, which excuses a failure only if all of
 For example, a refused connection in `api` is excused while `db` restarts. A `KeyError` is not, and
 neither is the same refused connection a minute later.
 
-A corrupted file is the exception. The right reaction to it is to stop or to fail a request, with an
-error of any class, whenever the file is read. So from then on the errors and exits of that service
-are excused, and its outage never ends. Only the test's assertions can tell that it serves wrong data.
+A corrupted file is the exception. The right reaction to it is a *refusal*: to fail a request with an
+error of any class, or to exit cleanly during the start. So those are excused, and the outage of that
+service never ends. A crash is not a refusal. Only the test's assertions can tell that it serves wrong data.
 
 A failure is a `ProgramFailed` event. Its field `symptom` is set only if the error looks like an
 outage. Otherwise, `unknown_class` may name an exception class that the user could declare as one.
 """
 
+import json
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from simharness.processes.faults.delays import SlowDisk, Stall
 from simharness.processes.faults.sockets import ConnectionDrop, ConnectionReset, DnsDelay, DnsFailure
-from simharness.processes.shared.program_events import IS_VIOLATION, Excuse, Symptom, is_excusable
+from simharness.processes.shared.exits import DECLARATION
+from simharness.processes.shared.program_events import IS_EXIT, IS_REFUSAL, IS_VIOLATION, Excuse, Symptom
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED
 from simharness.simulator.scenario.fault_ends import ends
@@ -63,7 +65,7 @@ MAX_SHORT_NS: Final = 10 * NS_PER_S
 """The longest fault that the usual timeouts of a service test allow for."""
 _RECOVERY_NS: Final = 30 * NS_PER_S
 """The usual timeout of pools and clients. A call that began during an outage can fail this much later."""
-_CRASHES: Final = (PeerKill, ProcessExit, Restart, DiskCrash, DiskCorruption)
+_CRASHES: Final = (PeerKill, ProcessExit, Restart, DiskCrash)
 
 
 class Outages:
@@ -88,15 +90,22 @@ class Outages:
             self._contacts[sender, receiver] = self._contacts[receiver, sender] = None
 
     def judge(
-        self, peer: str, failure: Mapping[str, Any], mutations: Sequence[Mutation], now_ns: int
+        self,
+        peer: str,
+        failure: Mapping[str, Any],
+        mutations: Sequence[Mutation],
+        now_ns: int,
+        *,
+        is_starting: bool = False,
     ) -> dict[str, Any]:
         """Return the event to record in place of a `ProgramFailed` event.
 
         An excused failure becomes a tolerated error. Any other failure gains the field
         `not_excused` with the reason, unless no fault has occurred yet. `mutations` holds the run's
-        faults and repairs, and may include future ones.
+        faults and repairs, and may include future ones. `is_starting` says that the peer has not begun to serve.
         """
-        if peer in self.corrupted_peers and is_excusable(failure):
+        is_refusal = failure.get(IS_REFUSAL) and (is_starting or not failure.get(IS_EXIT))
+        if peer in self.corrupted_peers and is_refusal:
             return {**failure, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.CORRUPTION.value}
         faults = [fault for fault in mutations if fault.at_ns <= now_ns and not fault.is_end(self._scenario)]
         if not faults or failure.get(IS_VIOLATION):
@@ -104,10 +113,13 @@ class Outages:
         symptom = Symptom(failure["symptom"]) if failure.get("symptom") in list(Symptom) else None
         if objection := self._why_not_excused(peer, symptom, faults, mutations, now_ns):
             error_class = failure.get("unknown_class")
-            if error_class and not self._why_not_excused(peer, Symptom.OUTAGE_ERROR, faults, mutations, now_ns):
-                objection = (
-                    f'its class is not a known outage error. If it is one, give {peer} outage_errors=["{error_class}"]'
-                )
+            if symptom is None and DECLARATION.fullmatch(declaration := failure.get("tolerate", "")):
+                objection = "we saw no outage error that caused it"
+                would_help = not self._why_not_excused(peer, Symptom.EXIT_STATUS, faults, mutations, now_ns)
+                if would_help and not failure.get("follows_bug"):
+                    objection += f". If it is the intended reaction to an outage, {_advice(peer, declaration)}"
+            elif error_class and not self._why_not_excused(peer, Symptom.OUTAGE_ERROR, faults, mutations, now_ns):
+                objection = f"its class is not a known outage error. If it is one, {_advice(peer, error_class)}"
             return {**failure, "not_excused": objection}
         return {**failure, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.OUTAGE.value}
 
@@ -157,6 +169,10 @@ class Outages:
         if isinstance(fault, ProcessSignal):  # its restart waits for the shutdown
             end_ns = max(end_ns, short_shutdown_end_ns(fault))
         return now_ns <= self.ends_ns.get(fault, end_ns) + _RECOVERY_NS
+
+
+def _advice(peer: str, entry: str) -> str:
+    return f"give {peer} outage_errors={json.dumps([entry], ensure_ascii=False)}"
 
 
 def short_shutdown_end_ns(fault: ProcessSignal) -> int:

@@ -15,8 +15,8 @@ import pytest
 
 from simharness.processes.guest.outage_errors import (
     declare_outage_errors,
-    is_exit_after_bug,
     is_outage_error,
+    mistakes_in,
     symptom_of,
     unknown_class,
 )
@@ -263,8 +263,8 @@ def test_no_class_is_suggested_for_a_known_bug(name: str) -> None:
 
 
 def test_an_exit_for_a_mistake_of_a_library_is_a_bug() -> None:
-    assert is_exit_after_bug(caught(library["wraps"], UnboundLocalError()).__context__)
-    assert not is_exit_after_bug(caught(library["wraps"], RuntimeError()).__context__)
+    assert mistakes_in(caught(library["wraps"], UnboundLocalError()).__context__)
+    assert not mistakes_in(caught(library["wraps"], RuntimeError()).__context__)
 
 
 def test_the_errors_of_a_disk_are_told_from_other_outages() -> None:

@@ -75,7 +75,8 @@ def test_exit_at_once() -> None:
             "signature": "exit status 4",
             "traceback": "",
             "tolerate": "exit status 4",
-            "symptom": "exit status",
+            "is_exit": True,
+            "is_refusal": True,
         },
         {"kind": "ProgramEnded", "status": 4},
     ]

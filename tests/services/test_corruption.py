@@ -19,12 +19,26 @@ from tests.services.test_search import search_of
 pytestmark = pytest.mark.slow
 
 
+def run_with_corruption(test):
+    fault = Triggered(after=After(event="FaultsBegan"), mutation=DiskCorruption(at_ns=0, peer="bank", duration_ns=1))
+    return sim.simulate(replace(scenario_of(test), triggered=(fault,)))
+
+
 @pytest.mark.parametrize("test", [balances.exits, balances.raises], ids=["exits", "raises"])
 def test_a_service_may_refuse_to_start(test) -> None:
-    fault = Triggered(after=After(event="FaultsBegan"), mutation=DiskCorruption(at_ns=0, peer="bank", duration_ns=1))
-    run = sim.simulate(replace(scenario_of(test), triggered=(fault,)))
+    run = run_with_corruption(test)
     assert {verdict.outcome for verdict in run.verdicts} == {"Pass"}
     assert {event.event["excuse"] for event in run.trace.of_kind("ProgramErrorTolerated")} == {Excuse.CORRUPTION}
+
+
+@pytest.mark.parametrize(
+    ("test", "signature"),
+    [(balances.crashes, "IndexError"), (balances.aborts, "exit signal 6"), (balances.exits_late, "exit status 1")],
+    ids=["crashes", "aborts", "exits_late"],
+)
+def test_a_crash_or_a_later_exit_is_no_refusal(test, signature) -> None:
+    (failure,) = run_with_corruption(test).trace.of_kind("ProgramFailed")
+    assert failure.event["signature"].startswith(signature)
 
 
 def test_a_search_finds_wrong_data_and_names_the_file() -> None:

@@ -3,7 +3,8 @@
 Detectors such as `unhandled.py`, `logged_errors.py` and `deadlocks.py` all report here. Terms:
 
 - A *signature*, such as `KeyError at shop.py:12`, identifies a failure across runs.
-- A failure is *tolerated* if the setting `tolerate` names its class or signature.
+- A failure is *tolerated* if the setting `tolerate` names its class or signature. A failed `assert` must be
+  named itself, because a base class such as `Exception` is meant for other errors.
 - A *symptom* marks an error that an outage can cause, such as a lost connection. It is recorded
   as a failure, but a service test may *excuse* it later if a matching fault was injected.
 - An error is *held* if a task or future still had it, unread, when the program was stopped. After
@@ -16,11 +17,20 @@ from collections.abc import Callable, Sequence
 from typing import ClassVar, Final
 
 from simharness.processes.guest.error_marks import ErrorMark, add_mark, has_mark
-from simharness.processes.guest.outage_errors import is_exit_after_bug, symptom_of, unknown_class
+from simharness.processes.guest.outage_errors import is_refusal, mistakes_in, symptom_of, unknown_class
 from simharness.processes.shared import frames
 from simharness.processes.shared.event_log import EventLog
+from simharness.processes.shared.exits import ExitCause
 from simharness.processes.shared.frames import CodeOrigin, SourceLine
-from simharness.processes.shared.program_events import PROGRAM_WORKER, Excuse, Symptom, WorkerState, symptom_field
+from simharness.processes.shared.program_events import (
+    IS_EXIT,
+    IS_REFUSAL,
+    PROGRAM_WORKER,
+    Excuse,
+    Symptom,
+    WorkerState,
+    symptom_field,
+)
 from simharness.simulator.hosts.external import IS_WORKLOAD_VERDICT, PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
 from simharness.support.raised import Raised
 
@@ -47,6 +57,8 @@ class Failures:
         self._log = log
         self.tolerate: Sequence[str] = ()
         """The setting `tolerate`: names of exception classes, signatures, and `deadlock`."""
+        self.is_test = False
+        """Whether this is the test peer of a service test. Nothing tolerates its verdict."""
         self.after_error: Callable[[BaseException, str], None] = lambda _error, _signature: None
         """Called with each recorded error and the signature in its event, while its frames still have their variables."""
 
@@ -62,6 +74,7 @@ class Failures:
         *,
         at: Sequence[SourceLine] = (),
         tolerated: bool = False,
+        ends_process: bool = False,
         if_excusable: Callable[[str], None] = lambda _signature: None,
     ) -> None:
         """Record an error that no code of the program handles, once.
@@ -71,6 +84,7 @@ class Failures:
             context: A line that says where it appeared, if its traceback does not.
             at: A substitute stack for an error without a traceback, or the line that started the failed task.
             tolerated: Tolerate the error regardless of the setting.
+            ends_process: Whether the error has escaped from the main thread.
             if_excusable: Called with the signature if the error is a failure that an outage may excuse.
         """
         if has_mark(error, ErrorMark.RECORDED):
@@ -78,7 +92,8 @@ class Failures:
         add_mark(error, ErrorMark.RECORDED)
         causes = _leaf_exceptions(error)
         # Each list narrows the previous one: not tolerated, and then not excusable by an outage either.
-        fatal = [cause for cause in causes if not self._tolerates(cause, at)]
+        has_ended_test = has_mark(error, ErrorMark.ENDED_TEST)
+        fatal = [cause for cause in causes if has_ended_test or not self._tolerates(cause, at)]
         bugs = [cause for cause in fatal if _symptom(cause) is None]
         # An exception group is reported by its most serious member.
         cause = (bugs or fatal or causes)[0]
@@ -91,6 +106,10 @@ class Failures:
         fields = _describe_error(error, cause, signature=signature, context=context, at=at)
         if is_failure:
             fields["raised"] = Raised.of(error).as_table()
+            if ends_process:
+                fields[IS_EXIT] = True
+            if all(is_refusal(bug, ends_process=ends_process) for bug in bugs or fatal):
+                fields[IS_REFUSAL] = True
 
         # After the end of the run, only the errors that the program held by then count.
         add_event = self._log.add_even_if_closed if is_held else self._log.add
@@ -138,28 +157,24 @@ class Failures:
         if isinstance(error, BaseException) and not is_exit and not isinstance(error, asyncio.CancelledError):
             self.add_error(error, context, **options)  # type: ignore[arg-type]  # the options are those of `add_error`
 
-    def add(
-        self,
-        name: str,
-        summary: str,
-        *,
-        at: SourceLine | None = None,
-        details: str = "",
-        symptom: Symptom | None = None,
-    ) -> None:
+    def add(self, name: str, summary: str, *, at: SourceLine | None = None, details: str = "") -> None:
         """Record a failure that is not an exception. `name` is what the setting `tolerate` calls it."""
         signature = self._log.text(name if at is None else f"{name} at {at}")
         kind = PROGRAM_ERROR_TOLERATED if name in self.tolerate or signature in self.tolerate else PROGRAM_FAILED
         text = f"{summary}\n{details}" if details else ""
-        self._log.add(kind, error=summary, signature=signature, traceback=text, tolerate=name, **symptom_field(symptom))
+        self._log.add(kind, error=summary, signature=signature, traceback=text, tolerate=name)
 
     def _tolerates(self, error: BaseException, at: Sequence[SourceLine]) -> bool:
+        is_assertion = isinstance(error, AssertionError)
+        is_from_library = any(line.origin is CodeOrigin.PACKAGE for line in frames.lines_of(error)[-1:])
+        if is_assertion and self.is_test and not is_from_library:
+            return False
         names = [self._log.text(_signature(error, at))]
         # Our own errors do not match by base class: a program that tolerates `OSError` for its
         # network must still learn of a call that is not simulated.
         is_simulator_error = type(error).__module__.startswith("simharness.")
         classes = (type(error),) if is_simulator_error else type(error).__mro__
-        for kind in classes:
+        for kind in [kind for kind in classes if issubclass(kind, AssertionError) or not is_assertion]:
             package = kind.__module__.partition(".")[0]
             names += [kind.__name__, f"{package}.{kind.__name__}", f"{kind.__module__}.{kind.__qualname__}"]
         return any(name.removesuffix(_UNREAD_SUFFIX) in names for name in self.tolerate)
@@ -192,9 +207,24 @@ def _describe_error(
 
 def _symptom(error: BaseException) -> Symptom | None:
     """Return the kind of outage that could have caused an error, or None if the error shows a bug."""
-    if isinstance(error, SystemExit):
-        return None if is_exit_after_bug(error) else Symptom.EXIT_STATUS
-    return symptom_of(error)
+    cause = _behind_exit(error)
+    return None if cause is None else symptom_of(cause)
+
+
+def cause_of_exit(error: BaseException | None) -> ExitCause:
+    """Describe why a process exits, given the error that it is handling, which may be the `SystemExit`."""
+    cause = _behind_exit(error)
+    if cause is None:
+        return ExitCause()
+    text = Failures.of_process._log.text(_format_traceback(cause, ()))
+    return ExitCause(str(symptom_of(cause) or ""), bool(mistakes_in(cause)), text)
+
+
+def _behind_exit(error: BaseException | None) -> BaseException | None:
+    """Return the error in whose handler a `SystemExit` was raised. Return any other error itself."""
+    while isinstance(error, SystemExit):
+        error = error.__context__
+    return error
 
 
 def _comes_from_held(error: BaseException | None, visited: set[int]) -> bool:

@@ -39,9 +39,10 @@ from simharness.processes.guest.outage_table import (
 )
 from simharness.processes.guest.outage_table import grpc_status as grpc_status  # noqa: PLC0414  # exported
 from simharness.processes.guest.outage_table import http_status as http_status  # noqa: PLC0414  # exported
-from simharness.processes.shared.frames import CodeOrigin, SourceLine, lines_of, spans, statements_in
+from simharness.processes.shared.frames import SourceLine, lines_of
 from simharness.processes.shared.program_events import Symptom
 from simharness.processes.shared.service_events import MISTAKES
+from simharness.support.syntax import spans, statements_in
 
 _Row = TypeVar("_Row")
 _RAISE: Final = opmap["RAISE_VARARGS"]
@@ -55,12 +56,13 @@ _SYMPTOMS: Final = {
     Meaning.OUTAGE: Symptom.OUTAGE_ERROR,
 }
 """If an error has several meanings, the first wins: fewer faults excuse it."""
-_declared_classes: list[str] = []
+declared_outage_errors: Final[list[str]] = []
+"""The setting `outage_errors`: names of classes, and declarations of exits."""
 
 
 def declare_outage_errors(names: Sequence[str]) -> None:
     """Apply the setting `outage_errors` to this process."""
-    _declared_classes[:] = names
+    declared_outage_errors[:] = names
 
 
 def is_outage_error(error: BaseException) -> bool:
@@ -85,19 +87,17 @@ def unknown_class(error: BaseException) -> str:
     return ""
 
 
-def is_exit_after_bug(error: BaseException | None) -> bool:
-    """Return whether a process is exiting because of a bug, given the error that it is handling.
+def is_refusal(error: BaseException, *, ends_process: bool) -> bool:
+    """Tell whether an error can be the right reaction to a corrupted file, and is not a crash.
 
-    `main` often catches every error, logs it and exits with 1. That must not hide an error that would otherwise fail the run.
-    In libraries only programming errors count: gunicorn raises an error of its own when a worker cannot reach the database.
+    That is an error that the program raises itself. A request may also fail with a library's error.
     """
-    while isinstance(error, SystemExit):
-        error = error.__context__
-    if not isinstance(error, Exception):
+    if isinstance(error, AssertionError):
         return False
-    if _has_mistake(error):
+    raised_at = _raise_statement(error)
+    if raised_at is not None and SourceLine.of(raised_at.tb_frame).is_own:
         return True
-    return any(line.origin is CodeOrigin.PROJECT for line in lines_of(error)) and not is_outage_error(error)
+    return not ends_process and not _has_mistake(error)
 
 
 def asks_for_retry(value: object) -> bool:
@@ -150,7 +150,7 @@ def _classify_error(error: BaseException, groups: Sequence[BaseException]) -> Me
         members = [_classify_chain(member, [*groups, error]) for member in error.exceptions]
         least_excusable_first = (Meaning.BAD_REQUEST, Meaning.UNKNOWN, *_SYMPTOMS)
         return min(members, key=least_excusable_first.index)
-    rule = _find_row(error, dict.fromkeys(_declared_classes, declared_by_user), OUTAGE_TABLE) or classify_unlisted
+    rule = _find_row(error, dict.fromkeys(declared_outage_errors, declared_by_user), OUTAGE_TABLE) or classify_unlisted
     try:
         return rule if isinstance(rule, Meaning) else rule(error)
     except Exception:  # noqa: BLE001  # the attributes of an error may be missing, or properties that fail

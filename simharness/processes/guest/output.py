@@ -125,16 +125,18 @@ def install(log: EventLog) -> None:
             for stream in streams:
                 stream.muted_threads.remove(thread)
 
-    record_logging(log, muted)
+    record_logging(log, muted, keeps_last_lines=True)
 
 
-def record_logging(log: EventLog, muted: Callable[[], AbstractContextManager[None]]) -> None:
+def record_logging(
+    log: EventLog, muted: Callable[[], AbstractContextManager[None]], *, keeps_last_lines: bool = False
+) -> None:
     """Record log records as events. `muted` keeps the standard streams from being recorded.
 
     Every record that a logger is enabled for becomes one event, whatever handlers the program uses. If a handler also writes it to
     a standard stream, it is not recorded twice. A log record whose message is a dictionary with `kind` becomes an event of that
     kind, whatever the level of its logger is. If a handler prints any other record as a JSON object with `kind`, that line
-    becomes a second event.
+    becomes a second event. With `keeps_last_lines`, records also count as the program's last output.
     """
     original_call_handlers = logging.Logger.callHandlers
     format_record = logging.Handler.format
@@ -146,6 +148,8 @@ def record_logging(log: EventLog, muted: Callable[[], AbstractContextManager[Non
             text = record.getMessage()
             if record.exc_info and record.exc_info[1] is not None:
                 text += "\n" + log.text("".join(traceback.format_exception(record.exc_info[1])).rstrip())
+            if keeps_last_lines:
+                log.last_lines.extend(text.splitlines())
             log.add_own_event({"kind": "ProgramLogged", "level": record.levelname, "logger": record.name, "text": text})
         with muted():
             original_call_handlers(self, record)

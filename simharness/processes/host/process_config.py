@@ -10,6 +10,8 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
+from simharness.processes.shared.exits import DECLARATION
+
 
 class EnvFile(msgspec.Struct):
     """A real file with lines `NAME=value`."""
@@ -43,7 +45,7 @@ class ProcessConfig(msgspec.Struct):
     tolerate: list[str] = []
     """Failures that do not fail the run, such as `ConnectionError` with its subclasses, or `exit status 3`."""
     outage_errors: list[str] | None = None
-    """More exception classes (with subclasses) that an outage explains, such as `shop.payments.GatewayDown`."""
+    """More exception classes (with subclasses) and exits that an outage explains, such as `shop.GatewayDown` or `exit status 3`."""
     turn_seconds: Annotated[int, msgspec.Meta(ge=1, le=3600)] = 60
     """How long a thread may compute in real time without waiting."""
     max_busy_calls: Annotated[int, msgspec.Meta(ge=1)] = 250_000
@@ -53,7 +55,8 @@ class ProcessConfig(msgspec.Struct):
 
 
 def check_outage_errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """Yield (field, rule) for each entry of `outage_errors` that is not a qualified name."""
+    """Yield (field, rule) for each entry of `outage_errors` that is neither a qualified name nor an exit."""
     for index, name in enumerate(config.get("outage_errors") or ()):
-        if not re.fullmatch(r"[\w-]+(\.[\w<>-]+)+", name):
-            yield f"outage_errors[{index}]", "must name a class with its module, as in `shop.payments.GatewayDown`"
+        if not re.fullmatch(r"[\w-]+(\.[\w<>-]+)+", name) and not DECLARATION.fullmatch(name):
+            rule = "must name a class with its module, as in `shop.payments.GatewayDown`, or an exit, as in `exit status 3`"
+            yield f"outage_errors[{index}]", rule

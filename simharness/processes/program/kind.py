@@ -22,6 +22,7 @@ from simharness.processes.host.process_host import ProcessKind, check_forwarded_
 from simharness.processes.program.host import PeerFiles, ProgramHost
 from simharness.processes.program.template_process import TemplateKey, warm_template
 from simharness.processes.shared.env_files import variables_of
+from simharness.processes.shared.exits import DECLARATION
 from simharness.processes.shared.module_search import (
     SEARCHED,
     ProgramImports,
@@ -40,7 +41,7 @@ from simharness.support.errors import InputError
 
 _DOTTED_NAME: Final = r"[^\W\d]\w*(\.[^\W\d]\w*)*"
 _ENTRY: Final = re.compile(rf"(?P<module>{_DOTTED_NAME})(:{_DOTTED_NAME})?")
-_TOLERATED: Final = re.compile(rf"({_DOTTED_NAME}|never awaited)( at .+:\d+( \(unread\))?)?|exit (status|signal) -?\d+")
+_TOLERATED: Final = re.compile(rf"({_DOTTED_NAME}|never awaited)( at .+:\d+( \(unread\))?)?|{DECLARATION.pattern}")
 _PLATFORMS: Final = ("linux", "darwin")
 
 

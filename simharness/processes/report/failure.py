@@ -30,6 +30,8 @@ def refine_failure(failure: Failure, run: FailedRun | None) -> Failure:
     error = run.error
     if error is not None and error.host_id == TEST_PEER and failure.scenario.test is not None and not run.proof:
         failure = replace(failure, headline=shorten(failure_title(error.event), _MAX_TITLE_LENGTH))
+    elif error is not None and (crash := error.event.get("crash")):
+        failure = replace(failure, headline=f"{shorten(crash, _MAX_TITLE_LENGTH)} ({failure.headline})")
     lines = _program_lines(run.verdict, run.records, failure.scenario, error)
     return replace(failure, evidence=(*failure.evidence, *lines))
 

@@ -12,20 +12,25 @@ Events are JSON objects, and the mere presence of some fields carries meaning. I
 - `tolerate` is the value with which the user could declare the error as expected;
 - `not_excused` says why no injected fault explains the error;
 - `is_explained`, which `unexplained_errors.py` adds for a report, marks an error that a fault probably caused;
+- `is_exit` marks the end of a process, and `crash` is then the title of its panic or stack trace;
 - `ended_test` marks an error that ended the test function.
 
 A `ProgramWaiting` event lists the `places` at which a program is blocked. It has `stopping_ns` if
 the program has received a stop signal but has not exited.
 """
 
+import json
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import takewhile
 from typing import Any, Final
 
 from simharness.processes.faults.delays import PROGRAM_STALLED
+from simharness.processes.shared.exits import DECLARATION
 from simharness.processes.shared.program_events import (
     DIRECTORY_ADVICE,
+    IS_EXIT,
     NO_RETURN,
     PROGRAM_STARTED,
     PROGRAM_WAITING,
@@ -43,7 +48,7 @@ from simharness.processes.shared.service_events import (
     TEST_PEER,
 )
 from simharness.simulator.hosts.external import IS_WORKLOAD_VERDICT, PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
-from simharness.simulator.scenario.faults.peers import PeerKill, ProcessExit
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect, ProcessExit
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
 PeerEvent = tuple[str | None, Mapping[str, Any]]
@@ -131,14 +136,13 @@ def program_report(
     failures = _first_failure_by_signature(events)
     # A test under `--simulate` has no `sim.system`, so advice on its settings would not help.
     has_settings = not any(event["kind"] == TEST_BEGAN and "is_existing" in event for _, event in events)
-    is_service_test = any(peer == TEST_PEER for peer, _ in events)
     # The error of a consistency trial is better accepted, because `tolerate` would hide it for all requests.
     is_trial = any(event["kind"] == STATE_COMPARED or INCONSISTENCY in event for _, event in events)
 
     lines = []
     first_errors = [error for _, error in failures.values()][:1]
     if not any(IS_WORKLOAD_VERDICT in error for error in first_errors):  # its proof replaces its traceback
-        lines += _failure_lines(failures, is_service_test=is_service_test, with_advice=has_settings and not is_trial)
+        lines += _failure_lines(failures, events, with_advice=has_settings and not is_trial)
     lines += _shutdown_lines(events)
     if has_settings:
         lines += _directory_advice(events)
@@ -223,17 +227,32 @@ def _before_first_failure(events: Sequence[PeerEvent], kind: str) -> list[PeerEv
     return matching
 
 
-def _failure_lines(failures: Mapping[str, PeerEvent], *, is_service_test: bool, with_advice: bool) -> list[str]:
+def _failure_lines(failures: Mapping[str, PeerEvent], events: Sequence[PeerEvent], *, with_advice: bool) -> list[str]:
     """Return the tracebacks of the first failures, and only the signatures of the rest."""
+    is_service_test = any(peer == TEST_PEER for peer, _ in events)
     lines = []
     for peer, event in list(failures.values())[:_MAX_FAILURES]:
         traceback = _error_lines(event, peer, is_service_test=is_service_test, with_advice=with_advice)
-        lines.append(f"{peer} failed:")
+        lines.append(f"{peer} failed{_restarts_before(peer, event, events)}:")
         lines += [f"  {line}" for line in traceback]
     other_signatures = list(failures)[_MAX_FAILURES:]
     if other_signatures:
         lines.append(f"other failures: {', '.join(other_signatures)}")
     return lines
+
+
+def _restarts_before(peer: str | None, failure: Mapping[str, Any], events: Sequence[PeerEvent]) -> str:
+    """For an exit, return how often the peer had been restarted, which shows a crash loop."""
+    if IS_EXIT not in failure or peer == TEST_PEER:
+        return ""
+    count = 0
+    for _, event in takewhile(lambda item: item[1] is not failure, events):
+        match event:
+            case {"kind": "Mutation", "mutation": {"kind": PeerResurrect.kind, "peer": restarted}} if restarted == peer:
+                count += 1
+    if count == 0 and not DECLARATION.fullmatch(failure["signature"]):
+        return ""
+    return f" after {count} {'restart' if count == 1 else 'restarts'}"
 
 
 def _argument_lines(events: Sequence[PeerEvent]) -> list[str]:
@@ -341,7 +360,7 @@ def _error_lines(event: Mapping[str, Any], peer: str | None, *, is_service_test:
     if with_advice and event.get("signature") == NO_RETURN:
         lines.append("(if the test only needs more virtual time, raise `timeout_seconds` of `sim.system`)")
     if with_advice and "tolerate" in event and not is_from_test_function(event):
-        value = f'["{event["tolerate"]}"]'
+        value = json.dumps([event["tolerate"]], ensure_ascii=False)
         if peer == TEST_PEER:
             advice = f'pass test={{"tolerate": {value}}} to `sim.system`'
         elif is_service_test:

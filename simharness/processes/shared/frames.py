@@ -8,8 +8,6 @@ Stacks are ordered from the outermost frame to the innermost. A *signature*, suc
 `KeyError at shop.py:12`, identifies a failure across runs.
 """
 
-import ast
-import functools
 import linecache
 import os
 import sys
@@ -18,7 +16,7 @@ from collections.abc import Sequence
 from enum import IntEnum
 from pathlib import Path
 from types import FrameType
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from simharness.support import own_package
 from simharness.support.project import installed_module, is_in_packages
@@ -145,21 +143,6 @@ def lines_of(error: BaseException) -> list[SourceLine]:
         for frame, number in traceback.walk_tb(error.__traceback__)
     ]
     return lines + lines_of(error.exceptions[0]) if isinstance(error, BaseExceptionGroup) else lines
-
-
-@functools.cache
-def statements_in(file: str, *kinds: type[ast.stmt]) -> list[Any]:
-    """Return the AST statements of the given types in a source file, at any depth."""
-    try:
-        tree = ast.parse("".join(linecache.getlines(file)))
-    except (SyntaxError, ValueError):  # generated code may name another file, such as its template
-        return []
-    return [node for node in ast.walk(tree) if isinstance(node, kinds)]
-
-
-def spans(node: ast.stmt | ast.ExceptHandler, line: int) -> bool:
-    """Tell whether a line belongs to a statement or an `except` block."""
-    return node.lineno <= line <= (node.end_lineno or node.lineno)
 
 
 def caller(*skipped_modules: str) -> SourceLine:

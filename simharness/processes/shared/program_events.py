@@ -134,6 +134,10 @@ PROGRAM_PRINTED: Final = "ProgramPrinted"
 """The program wrote a line to standard output or standard error."""
 IS_VIOLATION: Final = "is_violation"
 """The field that marks the `ProgramFailed` event of an assertion that the program makes with an Antithesis SDK."""
+IS_EXIT: Final = "is_exit"
+"""The field that marks a failure with which a process ends, or a panic of another language."""
+IS_REFUSAL: Final = "is_refusal"
+"""The field that marks a clean exit or a deliberate error. That is how correct code reacts to a corrupted file."""
 PROGRAM_GOAL: Final = "ProgramGoal"
 """The program has a `goal` that some example should reach, such as a `sometimes`. `is_reached` says whether it just has."""
 PROGRAM_REFUSAL_REPEATED: Final = "ProgramRefusalRepeated"
@@ -169,6 +173,7 @@ class Symptom(StrEnum):
     LOST_CHILD = "lost child process"
     """An outage error that says that a child process was killed."""
     EXIT_STATUS = "exit status"
+    """An exit that the setting `outage_errors` declares."""
 
 
 def symptom_field(symptom: Symptom | None) -> dict[str, str]:
@@ -191,6 +196,8 @@ class Excuse(StrEnum):
     TOLERATED = "tolerated"
     OUTAGE = "explained by a fault"
     CORRUPTION = "a fault has corrupted one of its files"
+    INTENDED = "this program exits like that on purpose"
+    LEFT_TO_PARENT = "a child process has exited for an outage error"
     LOGGED = "caught and logged"
     RETRIED = "retried by the test"
     UNKNOWN_OUTCOME = "a client of the workload raised it, so the outcome is unknown"

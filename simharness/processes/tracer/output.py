@@ -1,7 +1,7 @@
 """Turn the output and the failures of a machine's processes into events.
 
 The system call handlers pass writes to stdout and stderr to `GuestOutput`, and the machine reports
-crashes and unsupported features there. `trace_call` prints an `strace`-like log for debugging.
+unsupported features there. `trace_call` prints an `strace`-like log for debugging.
 """
 
 import sys
@@ -9,7 +9,6 @@ from contextlib import suppress
 from typing import Final
 
 from simharness.processes.shared.event_log import EventLog
-from simharness.processes.shared.program_events import Symptom, symptom_field
 from simharness.processes.shared.sdk_output import SdkOutput
 from simharness.processes.tracer.abi.native import RESULT
 from simharness.processes.tracer.threads import Thread
@@ -49,28 +48,10 @@ class GuestOutput:
         else:
             self._log.print(stream, data)
 
-    def add_failure(
-        self,
-        name: str,
-        summary: str,
-        *,
-        shows_output: bool = False,
-        tolerated: bool = False,
-        symptom: Symptom | None = None,
-        **fields: object,
-    ) -> None:
-        """Record a failure, or only a tolerated error if the `tolerate` setting lists its `name`.
-
-        `shows_output` attaches the last lines of output. Any `fields` are added to the event.
-        """
-        details = ""
-        if shows_output and self._log.last_lines:
-            last_output = "\n".join(f"  {line}" for line in self._log.last_lines)
-            details = self._log.text(f"{summary}. Its last output:\n{last_output}")
+    def add_failure(self, name: str, summary: str, *, tolerated: bool = False, **fields: object) -> None:
+        """Record a failure with any `fields`, or only a tolerated error if the `tolerate` setting lists its `name`."""
         kind = PROGRAM_ERROR_TOLERATED if tolerated or name in self._tolerate else PROGRAM_FAILED
-        self._log.add(
-            kind, error=summary, signature=name, traceback=details, tolerate=name, **symptom_field(symptom), **fields
-        )
+        self._log.add(kind, error=summary, signature=name, traceback="", tolerate=name, **fields)
 
 
 def trace_call(thread: Thread) -> None:

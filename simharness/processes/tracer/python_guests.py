@@ -105,7 +105,7 @@ class PythonGuests:
             outcome.is_top_level,
             outcome.explain_end,
             outcome.has_explained_end,
-            outcome.exit_after_bug,
+            outcome.exit_with_cause,
             outcome.exit_in_handler,
         ]
         return {"start": _describe_start, "ready": _become_ready, **{method.__name__: method for method in methods}}

@@ -45,6 +45,8 @@ class Replica:
         self.output: list[str] = []
         self.started_at_line = 0
         """The index in `output` at which the latest process's lines begin."""
+        self.starting_until_ns = 0
+        """The end of the latest process's start: its first reply, or ten seconds without one."""
         self.excused: dict[str, Mapping[str, Any]] = {}
         """The failures that an outage explains, by signature."""
         self.dead_workers: list[str] = []

@@ -29,7 +29,10 @@ class ServiceFault(CustomFault, frozen=True, kw_only=True):
     """
 
     symptoms: ClassVar[tuple[Literal["outage error", "disk error", "lost child process", "exit status"], ...]] = ()
-    """The failures that the fault can cause in a correct service, while `apply` runs and for 30 s more. By default, none."""
+    """The failures that the fault can cause in a correct service, while `apply` runs and for 30 s more. By default, none.
+
+    `exit status` stands for the exits that the service declares in `outage_errors`.
+    """
 
     needs_driver = True
 

@@ -1,5 +1,6 @@
 """A server that stores a balance with a checksum. Its argument says how it reacts to a wrong checksum."""
 
+import os
 import socket
 import sys
 import time
@@ -24,10 +25,18 @@ def serve(reaction):
             sys.exit("the balance is corrupted")
         if reaction == "raises":
             raise ValueError("the balance is corrupted")
+        if reaction == "crashes":
+            balance[999]
+        if reaction == "aborts":
+            os.abort()
     listener = socket.create_server(("", 80))
     while True:
         with listener.accept()[0] as connection, suppress(OSError):
             connection.sendall(balance)
+            if reaction == "exits_late" and checksum != b"%d" % zlib.crc32(balance) and connection.recv(1):
+                connection.sendall(b"goodbye")
+                time.sleep(0.1)
+                sys.exit("an invariant is broken")
 
 
 def system(reaction, **options):
@@ -55,6 +64,25 @@ def exits(world):
 @sim.test(system("raises", restart="always", ready_seconds=3))
 def raises(world):
     read_after_corruption(world)
+
+
+@sim.test(system("crashes"))
+def crashes(world):
+    read_after_corruption(world)
+
+
+@sim.test(system("aborts", executable=True))
+def aborts(world):
+    read_after_corruption(world)
+
+
+@sim.test(system("exits_late"))
+def exits_late(world):
+    with world.faults(sim.fault.DiskCorruption, linger_seconds=0):
+        time.sleep(1)
+    with socket.create_connection(("bank", 80), timeout=1) as connection:
+        connection.sendall(b"?")
+        time.sleep(1)
 
 
 if __name__ == "__main__":

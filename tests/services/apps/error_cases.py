@@ -36,7 +36,10 @@ def get(*paths):
             urlopen(f"http://api/{path}", timeout=2).close()
 
 
-@in_both_runtimes(db=COMMAND)
+DECLARED_EXIT = {"outage_errors": ["exit status 3"]}
+
+
+@in_both_runtimes(DECLARED_EXIT, db=COMMAND)
 def outage(world):
     world.kill("db")
     time.sleep(40)
@@ -90,6 +93,28 @@ def failed_import(world):
 
 
 @in_both_runtimes()
+def exit_in_an_outage(world):
+    world.pause("api", 0.1)
+    get("exit")
+
+
+@in_both_runtimes(DECLARED_EXIT)
+def declared_exit_without_a_fault(world):
+    get("exit")
+
+
+@in_both_runtimes({"outage_errors": ["exit status 4"]}, api=f"{COMMAND} quit bug")
+def declared_exit_after_bug(world):
+    world.pause("api", 0.1)
+    time.sleep(2.5)
+
+
+@in_both_runtimes({"tolerate": ["Exception"]})
+def assert_of_a_tolerant_service(world):
+    get("assert")
+
+
+@in_both_runtimes(DECLARED_EXIT)
 def exit_after_restart(world):
     world.restart("api")
     get("exit")

@@ -73,6 +73,10 @@ def give_up(error):
         sys.exit(4)
 
 
+def check_invariant():
+    assert sys.argv == []
+
+
 def recover():
     time.sleep(0.5)
     import a_module_that_does_not_exist  # noqa: F401, PLC0415
@@ -88,6 +92,7 @@ ACTIONS = {
     "exit": lambda: os._exit(3),
     "column": lambda: sqlite3.connect(":memory:").execute("select missing"),
     "handled": handled,
+    "assert": check_invariant,
     **{how: lambda how=how: library["guarded"](RuntimeError(how), how) for how in ("log", "print", "write")},
 }
 

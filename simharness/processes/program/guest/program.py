@@ -40,9 +40,9 @@ from simharness.processes.guest import (
     waiters,
 )
 from simharness.processes.guest.debugger import Debugger
-from simharness.processes.guest.failures import Failures
+from simharness.processes.guest.failures import Failures, cause_of_exit
 from simharness.processes.guest.inspection import Reason, inspect_process
-from simharness.processes.guest.outage_errors import declare_outage_errors, is_exit_after_bug
+from simharness.processes.guest.outage_errors import declare_outage_errors, declared_outage_errors
 from simharness.processes.guest.sharing import ImportWatch
 from simharness.processes.guest.thread_tracing import trace_threads
 from simharness.processes.net.socket_faults import SocketFaults
@@ -55,9 +55,10 @@ from simharness.processes.program.guest.syncs import SYNCS
 from simharness.processes.program.guest.turns import Turns
 from simharness.processes.shared import frames
 from simharness.processes.shared.event_log import EventLog
+from simharness.processes.shared.exits import Exit, ExitCause
 from simharness.processes.shared.frames import CodeOrigin, SourceLine
 from simharness.processes.shared.process_protocol import Channel, DisconnectedError, ProgramStart, TurnEnd
-from simharness.processes.shared.program_events import PROGRAM_WAITING, Symptom
+from simharness.processes.shared.program_events import PROGRAM_WAITING
 from simharness.processes.shared.sdk_output import SdkOutput
 from simharness.processes.shared.stall_faults import StallFaults
 
@@ -75,8 +76,6 @@ class _ExitCause:
     """Collects the facts that decide whether a nonzero exit status or a fatal signal is a failure.
 
     Such an end is a failure unless a signal in `scenario_signals` caused it, or it `is_explained`.
-    Servers often exit when a dependency is down, so a failed exit status is marked with a `Symptom`,
-    which lets an injected outage excuse it. An exit that `follows_bug` gets no such mark.
     """
 
     def __init__(self) -> None:
@@ -84,15 +83,15 @@ class _ExitCause:
         """The signals that the scenario has sent as faults."""
         self.is_explained = False
         """Whether an uncaught exception is already recorded, or the handler of a scenario's signal exited."""
-        self.follows_bug = False
-        """Whether the program exited while handling an exception that indicates a bug."""
+        self.error = ExitCause()
+        """The error that the program was handling when it exited."""
 
     def note_exit_call(self, stack: Iterable[FrameType], current_error: BaseException | None) -> None:
         """Note the circumstances of a call to `sys.exit` or `os._exit`."""
         if not self.scenario_signals.isdisjoint(signals.handled_in(stack)):
             self.is_explained = True
-        if is_exit_after_bug(current_error):
-            self.follows_bug = True
+        if current_error is not None:
+            self.error = cause_of_exit(current_error)
 
 
 class Program:
@@ -236,7 +235,7 @@ class Program:
             self.log.print("stderr", f"{exit_.code}\n".encode("utf-8", "backslashreplace"))
             return 1
         except BaseException as error:  # noqa: BLE001  # a program that fails is an event, not an error of the run
-            self._failures.add_error(error)
+            self._failures.add_error(error, ends_process=True)
             self._exit_cause.is_explained = True
             return 1
         if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
@@ -277,10 +276,9 @@ class Program:
         self.log.finish_lines()
         is_killed = by_signal in self._exit_cause.scenario_signals
         if number and not is_killed and not self._exit_cause.is_explained:
-            symptom = Symptom.EXIT_STATUS if kind == "status" and not self._exit_cause.follows_bug else None
-            self._failures.add(
-                f"exit {kind} {number}", f"the program ended itself with {kind} {number}", symptom=symptom
-            )
+            summary = f"the program ended itself with {kind} {number}"
+            end = Exit(f"exit {kind} {number}", "python", summary, [*self.log.last_lines], cause=self._exit_cause.error)
+            end.record(self.log, self._failures.tolerate, declared_outage_errors)
         self._inspect("kill" if is_killed else "exit")
         self.log.add("ProgramEnded", **{kind: number})
 

@@ -75,6 +75,7 @@ _RANDOM_DEVICES: Final = ("/dev/urandom", "/dev/random")
 _MAX_RANDOM_BYTES: Final = 1 << 25
 """Like Linux, return at most 32 MiB per call. See `getrandom(2)`."""
 _SIGNALFD: Final = "anon_inode:[signalfd]"
+_STANDARD_ERROR: Final = 2
 _SENDFILE_BYTES: Final = 65_536
 """`sendfile` may send less than it is asked for. The limit keeps a large file out of the tracer's memory."""
 _NAME_LENGTH_OFFSET: Final = MsgHdr.offset("namelen")
@@ -299,6 +300,9 @@ def _send(
     machine = thread.machine
     if (virtual := machine.virtual_files.by_link.get(link)) is not None:
         return sockets.send(thread, descriptor, virtual, _gather(thread, buffers), flags, target, control)
+    if descriptor == _STANDARD_ERROR and not thread.process.is_warm and thread.restarted is None:
+        # A parent may collect this output, but a panic must still count. Our code in Python reports errors itself.
+        thread.process.error_output.write(_gather(thread, buffers), machine.scheduler.now_ns)
     if (stream := machine.streams.get(link)) is not None:
         data = _gather(thread, buffers)
         machine.output.write(thread, descriptor, stream, data)

@@ -45,6 +45,7 @@ def _execveat(thread: Thread, directory: Int, path_at: int) -> HandlerResult:
 
 def _execute_path(thread: Thread, directory: int, path: str, path_index: int) -> HandlerResult:
     """Start the program at `path`, which is argument number `path_index` of the current call."""
+    thread.process.is_worker = False  # if the call fails, its exit status only tells that to the parent
     files = thread.machine.files
     location = files.locate(thread, path, directory)
     arguments = rewritten_arguments(thread, path_index, location)

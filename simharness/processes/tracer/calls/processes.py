@@ -6,6 +6,7 @@ order of creation. `Processes` translates between them. Waiting for children is 
 """
 
 import errno
+import os
 import signal
 from typing import TYPE_CHECKING, Final
 
@@ -38,6 +39,7 @@ from simharness.processes.tracer.abi.sched import (
 from simharness.processes.tracer.calls import children, futexes, signals
 from simharness.processes.tracer.calls.action import DONE, CallAction
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
+from simharness.processes.tracer.known_programs import is_tool
 from simharness.processes.tracer.ptrace import EXEC_STOP, EXIT_STOP, system_call
 from simharness.processes.tracer.threads import INIT_ID, Process, Thread, Wait, Waiting
 
@@ -317,6 +319,7 @@ def _clone(thread: Thread, flags: int) -> Waiting[int | CallAction]:
     virtual_id = thread.machine.processes.virtual_id(child.tid)
     if flags & CLONE_VFORK:
         child.process.vfork_parent = thread
+        child.process.is_worker = False  # an exit before `execve` only says that the program could not start
         yield Wait(is_interruptible=False)  # until `release_vfork_parent`
     thread.enter()
     return virtual_id
@@ -335,6 +338,11 @@ def execute(thread: Thread, name: str, arguments: list[int]) -> bool:
     while len(process.threads) > 1:
         thread.tracees.next_stop()
     process.replace_program(name)
+    command = os.fsdecode(process.read_file("cmdline")).split("\0")
+    own_folders = (*thread.machine.start.template.project, str(thread.machine.disk.files))
+    process.is_worker = not is_tool(
+        process.link("exe"), command, own_folders, is_first=process is thread.machine.outcome.main
+    )
     thread.machine.processes.take_main_id(thread)
     thread.clear_tid_address = 0
     instructions.after_execve(thread)

@@ -192,6 +192,8 @@ def _tkill(thread: Thread, tid: Int, number: Int) -> HandlerResult:
 
 def _send_from_guest(thread: Thread, targets: list[Process], number: int, *real_ids: int) -> Waiting[int]:
     """Run the guest's call with `real_ids` as its first arguments, then wake the targets."""
+    if number > 0 and thread.process in targets:
+        thread.process.own_signals |= signal_bit(number) & ~thread.process.received_signals
     if number == signal.SIGKILL:
         # Kill the targets one at a time, so that they exit in a deterministic order.
         for process in targets:

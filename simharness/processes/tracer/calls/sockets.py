@@ -454,6 +454,7 @@ def _bind(thread: Thread, descriptor: Int, address: int, length: Int) -> Handler
 
 @handles("listen")
 def _listen(thread: Thread, descriptor: Int, backlog: Int) -> HandlerResult:
+    thread.process.is_worker = True
     virtual = thread.machine.virtual_files.find(thread, descriptor)
     if virtual is None:
         return RUN
@@ -470,6 +471,7 @@ def _require_stream(virtual: VirtualFile) -> StreamSocket:
 
 @handles("accept", "accept4")
 def _accept(thread: Thread, descriptor: Int, address: int, length_at: int, flags: Int) -> Blocking:
+    thread.process.is_worker = True
     files = thread.machine.virtual_files
     virtual = files.find(thread, descriptor)
     if virtual is None:

@@ -30,15 +30,14 @@ from typing import Any
 from simharness.processes.guest import deadlocks, output, unhandled, unmocked, waiters
 from simharness.processes.guest.debugger import Debugger
 from simharness.processes.guest.failures import Failures
-from simharness.processes.guest.hooks import before
 from simharness.processes.guest.inspection import Inspection, Reason, inspect_process
-from simharness.processes.guest.outage_errors import declare_outage_errors
+from simharness.processes.guest.outage_errors import declare_outage_errors, is_outage_error
 from simharness.processes.guest.outage_table import reported_end_checks
 from simharness.processes.guest.thread_tracing import trace_threads
 from simharness.processes.shared import frames
 from simharness.processes.shared.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.shared.event_log import EventLog
-from simharness.processes.shared.frames import COMMAND_CODE
+from simharness.processes.shared.frames import COMMAND_CODE, CodeOrigin
 from simharness.processes.tracer.guest import guest_coverage, guest_origins, guest_random, lock_holders, process_end
 from simharness.processes.tracer.guest.guest_stalls import GuestStalls
 from simharness.processes.tracer.guest.guest_statements import GuestStatements
@@ -149,14 +148,14 @@ class PythonProcess:
         request("begin_command", self._statements.flag_address)
         try:
             _run_main(kind, target, arguments)
-        except SystemExit:
-            process_end.report_cause_of_exit()
+        except SystemExit as exit_:
+            process_end.report_cause_of_exit(exit_.code)
             raise
         except KeyboardInterrupt:  # Python ends itself by SIGINT, which may be the stop signal
             sys.excepthook = lambda *_: None
             raise
         except BaseException as error:  # noqa: BLE001  # a program that fails is an event
-            self._failures.add_error(error)
+            self._failures.add_error(error, ends_process=True)
             request("explain_end")
             if start["is_exec"]:
                 sys.excepthook(type(error), error, error.__traceback__)
@@ -177,9 +176,7 @@ class PythonProcess:
             _tag, start_kind, target, _arguments = start["python"]  # a serialised `PythonStart`
             if start_kind == "module":
                 frames.set_entry(target)
-        # A child such as `python -c "import yaml"` is a probe. It may fail, as long as the traceback
-        # does not involve the project's code. Workers of `multiprocessing` also use `-c`, but are not
-        # probes.
+        # A child such as `python -c "import yaml"` is a probe. Workers of `multiprocessing` also use `-c`.
         is_inline = sys.argv[0] == "-c" and "from multiprocessing" not in sys.orig_argv[-len(sys.argv)]
         is_probe = is_inline and not request("is_top_level")
 
@@ -189,8 +186,7 @@ class PythonProcess:
                 return
             # Test runners and consoles also store an error there, but have caught it below the outermost frame.
             if error.__traceback__ is None or error.__traceback__.tb_frame.f_back is None:
-                involves_project = any(line.is_own for line in frames.lines_of(error))
-                self._failures.add_error(error, tolerated=is_probe and not involves_project)
+                self._failures.add_error(error, tolerated=is_probe and _is_answer_of_probe(error), ends_process=True)
                 request("explain_end")
 
         def on_error(kind: type[BaseException], error: BaseException, traceback: types.TracebackType | None) -> None:
@@ -198,7 +194,6 @@ class PythonProcess:
             self._report_and_print(kind, error, traceback)
 
         sys.excepthook = sys.__excepthook__ = on_error
-        before(sys, "exit", process_end.report_cause_of_exit)  # no hook gets a `SystemExit`
         logging.getLogger().setLevel(logging.INFO)  # as in a template
         atexit.register(self._at_exit)
         atexit.register(report_last_error)  # the program may have a hook of its own
@@ -243,6 +238,14 @@ class PythonProcess:
         self._inherited_futures = {
             id(future): future for future in unhandled.all_futures() if _belongs_to_parent(future)
         }
+
+
+def _is_answer_of_probe(error: BaseException) -> bool:
+    """Tell whether the error of a probe only says no: a package is missing, a server is down, or its own line fails."""
+    origin = frames.nearest(frames.lines_of(error)).origin if error.__traceback__ else CodeOrigin.PROJECT
+    if origin is CodeOrigin.PACKAGE:
+        return isinstance(error, ImportError) or is_outage_error(error)
+    return origin > CodeOrigin.PACKAGE
 
 
 def _belongs_to_parent(future: Any) -> bool:

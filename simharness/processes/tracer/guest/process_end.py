@@ -4,7 +4,7 @@ A process normally checks itself for deadlocks and unretrieved errors in an `ate
 `os._exit` and fatal signals skip that function, so `watch` runs the check before `os._exit`, and
 before the process kills itself with the stop signal.
 
-The tracer also has to judge a non-zero exit status. So we report whether a bug caused the exit, and
+The tracer also has to judge a non-zero exit status. So we report the error that caused the exit, and
 whether the process exited in its handler for the *stop signal*, by which the scenario asks for a
 graceful shutdown.
 """
@@ -15,12 +15,15 @@ import signal
 import sys
 from collections.abc import Callable
 from types import FrameType
-from typing import Any
+from typing import Any, Final
 
+from simharness.processes.guest.failures import cause_of_exit
+from simharness.processes.guest.hooks import after_file_import, before
 from simharness.processes.guest.inspection import Reason
-from simharness.processes.guest.outage_errors import is_exit_after_bug
 from simharness.processes.shared import frames
 from simharness.processes.tracer.shared.guest_script import request
+
+_STATUS_MASK: Final = 0xFF
 
 
 class _StopHandler:
@@ -42,13 +45,37 @@ def _unwrapped(handler: object) -> object:
     return handler.handler if isinstance(handler, _StopHandler) else handler
 
 
-def report_cause_of_exit(*_: object) -> None:
-    """Tell the tracer if the process exits for a bug.
+def report_cause_of_exit(code: object = None) -> None:
+    """Tell the tracer why the process exits. `code` is the argument of `sys.exit`.
 
     Call this while the error, or its `SystemExit`, is being handled.
     """
-    if is_exit_after_bug(sys.exception()):
-        request("exit_after_bug")
+    if code is not None and code != 0:
+        exit_code = code & _STATUS_MASK if isinstance(code, int) else 1
+        request("exit_with_cause", exit_code, *cause_of_exit(sys.exception()))
+
+
+def _watch_exit_causes() -> None:
+    before(sys, "exit", report_cause_of_exit)  # no hook gets the `SystemExit` of a process that has started cold
+    for module in ("multiprocessing.process", "billiard.process"):
+        after_file_import(module, lambda loaded: before(loaded.BaseProcess, "_bootstrap", _watch_child))
+
+
+def _watch_child(child: Any, *_: object, **__: object) -> None:
+    """Report why a child of `multiprocessing` ends. The library turns its error into a status before it exits."""
+    run = child.run
+
+    def watched_run() -> None:
+        try:
+            run()
+        except SystemExit as exit_:
+            report_cause_of_exit(exit_.code)
+            raise
+        except BaseException:
+            request("explain_end")  # the library prints the error, which records it
+            raise
+
+    child.run = watched_run
 
 
 def watch(stop_signal: int, inspect: Callable[[Reason], object]) -> None:
@@ -67,7 +94,8 @@ def watch(stop_signal: int, inspect: Callable[[Reason], object]) -> None:
         if any(frame.f_code is _StopHandler.__call__.__code__ for frame in frames.frames_of(sys._getframe())):
             request("exit_in_handler")
         try:
-            report_cause_of_exit()
+            if sys.exception() is not None:  # else keep the cause of an earlier `sys.exit`
+                report_cause_of_exit(status)
             inspect("exit")
         finally:
             real_exit(status)
@@ -85,6 +113,7 @@ def watch(stop_signal: int, inspect: Callable[[Reason], object]) -> None:
             inspect("kill")
         real_raise_signal(number)
 
+    _watch_exit_causes()
     _signal.signal = watched_signal
     _signal.getsignal = lambda number: _unwrapped(real_getsignal(number))
     # A class may store these functions. Like a built-in function, a `staticmethod` does not become a method there.
