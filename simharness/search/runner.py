@@ -8,7 +8,7 @@ it takes four steps:
 3. Check the coverage goals, since the examples may have tested nothing.
 4. Rerun the largest example in new processes, since a run may depend on its process.
 
-If an example or a known failure raises `RestartError`, all four steps start again.
+If an example or a known failure raises `RestartError` or `StaleImportRestart`, all four steps start again.
 
 The result is marked as finished only at the end, so an error or interrupt cannot leave a Pass.
 
@@ -40,6 +40,7 @@ from simharness.search.result import SearchResult
 from simharness.search.result_record import SearchVerdict
 from simharness.search.session_options import Caller, Session
 from simharness.search.settings import with_search_seed
+from simharness.search.unshared_imports import StaleImportRestart
 from simharness.support.errors import UnavailableError
 from simharness.support.interrupts import handlers_interrupting, is_interrupt
 from simharness.support.run_context.process_snapshots import disabling_snapshots
@@ -57,13 +58,23 @@ def search(test: Searchable) -> SearchResult:
     session = session_options.current()
     with handlers_interrupting(), watching_sources(), session.around_search(test) as caller:
         try:
+            return _run_with_restarts(test, session, caller)
+        finally:
+            session.unshared_peers.clear()
+
+
+def _run_with_restarts(test: Searchable, session: Session, caller: Caller | None) -> SearchResult:
+    __tracebackhide__ = True
+    while True:
+        try:
             return _Search(test, session, caller).run()
+        except StaleImportRestart:
+            pass
         except RestartError as error:
             if test.restarted is None:
                 raise
-            restarted_test = test.restarted(error.reason)
+            test = test.restarted(error.reason)
         session.discard_latest_result()
-        return _Search(restarted_test, session, caller).run()
 
 
 def search_each(tests: Iterable[Searchable]) -> None:

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from simharness.search.draws.numbers import Number, ints, value_of
 from simharness.search.session_options import with_session_options
+from simharness.search.unshared_imports import with_own_imports
 from simharness.simulator.hosts.kind import Kind, PeerFacts, describe_invalid_kind
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.links import LinkPolicy, Occupancy
@@ -140,7 +141,7 @@ def declare_peers(
             raise ScenarioError(Problem(None, f"peers[{index}].{field}", rule) for field, rule in errors)
         _require_toml(config, field=f"peers[{index}].kind_config")
         declared.append(PeerDecl(id=peer, kind=kind.kind_tag, initial_state=state, kind_config=config))
-    return tuple(declared)
+    return with_own_imports(declared)
 
 
 def _require_toml(config: Mapping[str, Any], *, field: str) -> None:

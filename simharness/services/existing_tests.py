@@ -26,6 +26,7 @@ from simharness.search.draws.numbers import seeds
 from simharness.search.loop import Searchable
 from simharness.search.runner import search
 from simharness.search.settings import OwnSettings
+from simharness.search.unshared_imports import with_own_imports
 from simharness.services.known_failure_update import update_for_test
 from simharness.services.run_events import EventsByKind
 from simharness.services.runtime import Runtime
@@ -150,7 +151,7 @@ def _make_searchable(test: ExistingTest, check: Callable[[Run, EventsByKind], Ev
     )
 
     def with_seed(seed: int) -> Scenario:
-        return structs.replace(base, test=structs.replace(declared, seed=seed))
+        return structs.replace(base, peers=with_own_imports(base.peers), test=structs.replace(declared, seed=seed))
 
     scenarios = st.builds(with_seed, seeds())
     return SearchableService(

@@ -30,6 +30,7 @@ from simharness.processes.shared.program_events import DIRECTORY_ADVICE, PROGRAM
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.search.draws.numbers import ints, seeds
 from simharness.search.scenario_parts import declare_peers, links
+from simharness.search.unshared_imports import with_own_imports
 from simharness.services.arguments import argument_text, require_plain_arguments
 from simharness.services.peer_configs import PeerConfig, configs_for_pytest, configs_for_sim_test
 from simharness.services.runtime import Runtime, as_program, choose_runtime
@@ -105,7 +106,7 @@ def scenarios_of(
             seed=start.seed,
             duration_ns=system.timeout_seconds * NS_PER_S,
             default_link=start.link,
-            peers=peers,
+            peers=with_own_imports(peers),
             meshes=(MeshDecl(),),
             test=ServiceTestDecl(
                 function=function,

@@ -9,9 +9,11 @@ from pathlib import Path
 import pytest
 from markupsafe import _speedups
 
+import simharness as sim
 from simharness.support.errors import EngineAbort
 from tests.processes import running
 from tests.processes.executable import support
+from tests.stateful.running import explore
 
 READ = "import os\nLEVEL = os.environ.get('LEVEL')\n"
 LIBRARIES = {
@@ -145,6 +147,20 @@ def test_a_program_that_cannot_start_again_aborts_the_run(effect: str) -> None:
         running.run("app.node:main", args=[f"{effect}\n{SET}try: import reader\nexcept ImportError: pass"], **SETTINGS)
 
 
+@pytest.mark.slow
+def test_a_search_starts_again_for_a_program_that_cannot() -> None:
+    code = f"import time; time.sleep(1)\n{PAY}import paylib; assert paylib.MODE == 'unsafe'"
+
+    class Late(sim.SimulationMachine):
+        scenarios = sim.meshes("program", peers=1, config={"entry": "app.node:main", "args": [code], **SETTINGS})
+        faults = sim.faults()
+        assertions = (sim.EventCount(event_kind="ProgramFailed", max=0),)
+        max_duration_ms, quiet_ms, max_examples = 100, 2_000, 2
+
+    result, error = explore(Late)
+    assert (error, result.verdict) == (None, "Pass")
+
+
 def test_a_second_start_of_a_program_repeats_nothing() -> None:
     ran, again = (running.run("app.node:main", args=[f"print(1)\n{SET}import reader"], **SETTINGS) for _ in range(2))
     assert (ran.printed(), ran.digest) == (["1"], again.digest)
@@ -164,6 +180,7 @@ def test_a_command_that_cannot_start_again_fails_even_if_it_catches_the_error(tm
     ran = support.run({name: support.python("app/node.py", code + late, **settings) for name, code in effects.items()})
     for name in effects:
         (failure,) = ran.of(name, "ProgramFailed")
+        assert failure["signature"] == "stale-import"
         assert "Give LEVEL its final value in `env`" in failure["error"]
 
 

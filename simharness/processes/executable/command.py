@@ -38,6 +38,7 @@ from simharness.processes.tracer.shared.installed import (
 )
 from simharness.processes.tracer.shared.peer_disk import VOLATILE, walk
 from simharness.processes.tracer.shared.protocol import HOME, Image, PythonChild, PythonStart, Sidecar, Template
+from simharness.simulator.hosts.external import SHARES_IMPORTS
 from simharness.support import own_package
 from simharness.support.file_digests import digest_of_version, file_digest
 from simharness.support.run_context.machine_inputs import RealFile, note_inputs
@@ -174,6 +175,9 @@ def template_for(program: str, config: Mapping[str, Any], python: PythonStart | 
     shared = None
     if python:
         shared = python_command.imports_for(python, tuple(sorted(env.items())), tuple(search_path()))
+    imports = None
+    if shared:
+        imports = () if config.get(SHARES_IMPORTS) is False else (*shared.names, *config["preload"])
     directory = directory_of(config)
     return Template(
         visible=_visible_entries((*installed, os.path.realpath(sys.prefix), directory)),
@@ -181,7 +185,7 @@ def template_for(program: str, config: Mapping[str, Any], python: PythonStart | 
         project=project_directories(config),
         # The threads of a snapshot's copy would lack their rseq registration, which glibc does not allow.
         env=tuple({**variables, "GLIBC_TUNABLES": "glibc.pthread.rseq=0"}.items()),
-        imports=(*shared.names, *config["preload"]) if shared else None,
+        imports=imports,
         watched_variables=shared.watched_variables if shared else (),
         unshared=shared.unshared if shared else (),
         measured_packages=measured_coverage.measured_packages(),

@@ -14,7 +14,8 @@ process would run the module, so we compare the inputs of its import (`import_lo
 If one differs, the module is *stale*. Importing it again would not help: it may have left the old
 value in any other module, and C code cannot be loaded twice. So the process cannot continue. Its
 runtime starts the program again without shared imports if nothing has seen the program yet, and
-otherwise fails the run. `module_search.py` predicts most changes, which avoids both.
+otherwise fails the run, so that the search starts again (`search/unshared_imports.py`).
+`module_search.py` predicts most changes, which avoids both.
 
 The check makes system calls only after a change of `sys.path`.
 """

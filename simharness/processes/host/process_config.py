@@ -30,6 +30,8 @@ class ProcessConfig(msgspec.Struct):
     """Files with more variables, read when the peer starts. `env` takes precedence."""
     preload: list[str] = []
     """Modules to import once for all peers, besides the installed modules that are preloaded automatically."""
+    shares_imports: bool | None = None
+    """False makes the peer import all modules itself, which is slower. A search sets that if a shared import is stale."""
     python_path: list[str] = []
     """Real directories in which the peer looks for Python modules first."""
     writable: list[str] = []

@@ -35,6 +35,7 @@ from simharness.processes.shared.program_events import PROGRAM_FILES_UNSEEN, PRO
 from simharness.processes.shared.stack_dump import location_in
 from simharness.processes.shared.sync_times import SyncTimes
 from simharness.simulator.disk.interface import Disk
+from simharness.simulator.hosts.external import SHARES_IMPORTS, STALE_IMPORT
 from simharness.simulator.hosts.host import HostContext
 from simharness.support.errors import InputError
 from simharness.support.project import project_packages
@@ -143,8 +144,7 @@ class ProgramHost(ProcessHost):
         else:
             has_changed_files = bool(self._context.config["writable"] or sorted(self._files.directory.iterdir()))
         if has_changed_files or not self._is_first_turn:
-            remedy = "or run the program as an executable with `env` before its command, which shares no imports"
-            raise self._abort("stale-import", f"{message}, {remedy}", now_ns)
+            raise self._abort(STALE_IMPORT, f"{message}, or give the peer `{SHARES_IMPORTS} = false`", now_ns)
         self._process = None
         self._template.kill(process)
         self._template = self._template.without_imports()

@@ -35,6 +35,7 @@ from simharness.processes.shared.module_search import (
 from simharness.processes.shared.outside import reporting_full_disk
 from simharness.processes.shared.program_events import PROGRAM_KIND
 from simharness.simulator.disk.interface import Disk  # noqa: TC001  # the types of a run are loaded anyway
+from simharness.simulator.hosts.external import SHARES_IMPORTS
 from simharness.simulator.hosts.host import Host, HostContext
 from simharness.simulator.hosts.kind import ConfigError, PeerFacts, Validated
 from simharness.support.errors import InputError
@@ -127,9 +128,10 @@ def _template_key(context: HostContext) -> TemplateKey:
     programs = [peer.kind_config for peer in context.peers if peer.kind == PROGRAM_KIND]
     differing = _differing_variables(env, [variables_of(program) for program in programs])
     imports = _imports_to_preload(config, programs)
+    is_shared = config.get(SHARES_IMPORTS) is not False
     return TemplateKey(
-        preload=tuple(config["preload"]),
-        optional=imports.packages,
+        preload=tuple(config["preload"]) if is_shared else (),
+        optional=imports.packages if is_shared else (),
         env=tuple((name, value) for name, value in env.items() if name not in differing),
         watched_variables=tuple(sorted({*differing, *imports.variables})),
         writable=tuple(os.path.realpath(path) for path in config["writable"]),

@@ -18,7 +18,7 @@ from decimal import Decimal
 from enum import StrEnum
 from typing import Any, Final, NoReturn
 
-from simharness.simulator.hosts.external import PROGRAM_FAILED
+from simharness.simulator.hosts.external import PROGRAM_FAILED, STALE_IMPORT
 
 # --- encoding of logged values -----------------------------------------------------------------------------------------
 
@@ -258,8 +258,8 @@ def program_output(event: Mapping[str, Any]) -> str | None:  # noqa: C901, PLR09
 
 
 def is_excusable(failure: Mapping[str, Any]) -> bool:
-    """Tell whether anything may excuse a `ProgramFailed` event. Nothing excuses a violation, or a call that is not simulated."""
-    return not failure.get(IS_VIOLATION) and not failure.get("is_not_simulated")
+    """Tell whether anything may excuse a `ProgramFailed` event. Nothing excuses a violation, or a gap of the simulation."""
+    return not (failure.get(IS_VIOLATION) or failure.get("is_not_simulated") or failure["signature"] == STALE_IMPORT)
 
 
 def is_verdict(event: Mapping[str, Any]) -> bool:

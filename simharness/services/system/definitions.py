@@ -329,7 +329,7 @@ def service(
 
 _SETTINGS: Final = (
     *("files", "volumes", "tolerate", "outage_errors", "power_loss", "stop_signal", "base_steps"),
-    *("preload", "writable", "thread_order", "turn_seconds", "max_busy_calls", "decoder"),
+    *("preload", "shares_imports", "writable", "thread_order", "turn_seconds", "max_busy_calls", "decoder"),
 )
 """The extra options of `service`, which are passed on to the peer's host."""
 _COMPOSE_NAMES: Final = {"depends_on": "after", "environment": "env", "healthcheck": "ready"}

@@ -25,3 +25,8 @@ WORKLOAD_FAILED: Final = "WorkloadFailed"
 """
 IS_WORKLOAD_VERDICT: Final = "is_workload_verdict"
 """The field that marks the `PROGRAM_FAILED` event which follows from a `WORKLOAD_FAILED` event."""
+
+STALE_IMPORT: Final = "stale-import"
+"""The rule of an abort, or the signature of a failure: the host has got a module that was imported too early."""
+SHARES_IMPORTS: Final = "shares_imports"
+"""The setting of an external host that avoids `STALE_IMPORT`, if it is false."""

@@ -54,14 +54,15 @@ def _share_config(document: dict[str, Any], scenario: Scenario) -> None:
     peers = document["peers"]
     config = peers[0].get("kind_config")
     if config and all(peer.get("kind_config") == config for peer in peers):
-        set_by_default = [field.name for field in msgspec.structs.fields(kind.Config) if _has_truthy_default(field)]
-        document[kind.table] = {key: value for key, value in config.items() if value or key in set_by_default}
+        always_kept = [field.name for field in msgspec.structs.fields(kind.Config) if _has_other_default(field)]
+        document[kind.table] = {key: value for key, value in config.items() if value or key in always_kept}
         for peer in peers:
             del peer["kind_config"]
 
 
-def _has_truthy_default(field: msgspec.structs.FieldInfo) -> bool:
-    return field.default is not msgspec.NODEFAULT and bool(field.default)
+def _has_other_default(field: msgspec.structs.FieldInfo) -> bool:
+    """Tell whether leaving out a false or empty value would change it."""
+    return field.default is None or (field.default is not msgspec.NODEFAULT and bool(field.default))
 
 
 def _as_document(scenario: Scenario) -> dict[str, Any]:

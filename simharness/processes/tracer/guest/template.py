@@ -39,6 +39,7 @@ from simharness.processes.tracer.guest import (
 )
 from simharness.processes.tracer.guest.process import PythonProcess
 from simharness.processes.tracer.shared.guest_script import CALL_GUEST, LIBC, enter_machine, request
+from simharness.simulator.hosts.external import SHARES_IMPORTS, STALE_IMPORT
 
 _MODULES_PER_CHILD: Final = 40
 """The batch size. A fork costs about ten imports, and a failed batch has to be repeated."""
@@ -133,10 +134,8 @@ class _ColdStart:
         if not self._is_too_late and not request("next_use"):
             os.chdir(start["working_directory"])
             os.execve(sys.executable if start["is_exec"] else start["program"], start["command"], start["env"])  # noqa: S606  # its own command
-        error = StaleImportError(f"{message}, or put `env` before the command, which then shares no imports")
-        Failures.of_process.add_error(
-            error, at=[frames.SourceLine.of(frame) for frame in frames.frames_of(sys._getframe())]
-        )
+        error = StaleImportError(f"{message}, or give the peer `{SHARES_IMPORTS} = false`")
+        Failures.of_process.add_finding(STALE_IMPORT, error)
         raise error
 
 
