@@ -176,6 +176,9 @@ class CommandOutcome:
 
     def _judge_end(self, process: Process, fatal_signal: int, exit_code: int, *, decides_result: bool) -> None:
         """Record a nonzero status or a fatal signal, unless it is expected or its cause is already recorded."""
+        crash = process.error_output.crash
+        if crash and not crash.has_own_title and self._machine.scheduler.now_ns > crash.at_ns + _EXIT_DELAY_NS:
+            process.error_output.crash = None  # the process has logged a stack, and has gone on
         shell_code = _SHELL_SIGNAL_OFFSET + fatal_signal if fatal_signal else exit_code
         cause = self._cause_of_end(process, shell_code)
         if cause is None:
@@ -186,7 +189,7 @@ class CommandOutcome:
         end = self._describe_end(process, fatal_signal, exit_code, cause, is_worker=not decides_result)
         # Our own SIGKILL can follow a panic, which is then reported by itself.
         has_crashed = fatal_signal in _CRASH_SIGNALS or (end.crash is not None and not fatal_signal)
-        is_judged_worker = self._is_judged_worker(process) and not _was_stopped(process, fatal_signal)
+        is_judged_worker = self._is_judged_worker(process) and (cause.is_bug or not _was_stopped(process, fatal_signal))
         if decides_result:
             if fatal_signal in _CRASH_SIGNALS or not self._is_requested_end(process, fatal_signal, exit_code):
                 is_intended = self.sent_signal and end.is_declared(STOP_EXITS)

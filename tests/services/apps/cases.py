@@ -157,7 +157,7 @@ def fails_in_a_client(world):
     world.concurrently(lambda number: world.retry(check, number), [1, 2])
 
 
-@sim.test(sim.system(api=counter(restart="no")))
+@sim.test(sim.system(api=counter(restart="no", outage_errors=["exit status 3"])))
 def fails_without_restart(world):
     world.pause("api", seconds=0.1)
     with world.faults():
