@@ -41,6 +41,16 @@ def test_a_logged_stack_is_forgotten_when_the_process_goes_on() -> None:
     assert crash_of(b"Error: logged\n    at /m.js:1:1\n", b"served\n" * 20) is None
 
 
+@pytest.mark.parametrize(("title", "is_kept"), [("RangeError: second", False), ("panic: index 7 of 3", True)])
+def test_only_a_logged_stack_expires(title: str, is_kept: bool) -> None:
+    output = ErrorOutput()
+    output.write(REPORTS[title].encode(), 5)
+    output.forget_logged_stack(before_ns=5)
+    assert output.crash.title == title
+    output.forget_logged_stack(before_ns=6)
+    assert (output.crash is not None) is is_kept
+
+
 @pytest.mark.parametrize("title", REPORTS)
 def test_a_crash_needs_its_own_declaration(title: str) -> None:
     end = Exit("exit status 1", "member", "", ["lost the quorum"], crash_of(REPORTS[title].encode()), is_worker=True)

@@ -115,7 +115,8 @@ def install() -> None:
         function = vars(thread).get("_target") or thread.run
         args: Any = vars(thread).get("_args")
         if isinstance(thread, threading.Timer):
-            function, args = thread.function, thread.args
+            function = thread.function
+            args = thread.args
         if type(args) not in (tuple, list):
             args = ()
         _note_start(thread, function, *args)

@@ -39,7 +39,7 @@ class CrashReport:
     """The first lines of the report, as they were printed."""
     at_ns: int
     has_own_title: bool = False
-    """Whether a runtime has announced it. Otherwise it is only a stack, which code may have logged before it went on."""
+    """Whether a runtime has announced it. Otherwise it is only a stack, which code may have logged before it continued."""
     is_survivable: bool = False
     """Whether it shows an unhandled error even if the process does not exit."""
 
@@ -60,10 +60,15 @@ class ErrorOutput:
         for line in lines:
             self._add_line(line[:_MAX_LINE_BYTES].decode("utf-8", "backslashreplace"), now_ns)
 
+    def forget_logged_stack(self, *, before_ns: int) -> None:
+        """Drop an old stack that no runtime has announced. The process has logged it, and has continued."""
+        if self.crash and not self.crash.has_own_title and self.crash.at_ns < before_ns:
+            self.crash = None
+
     def _add_line(self, line: str, now_ns: int) -> None:
         crash = self.crash
         if crash and not crash.has_own_title and not has_stack([*self.last_lines, line]):
-            crash = self.crash = None  # the process has gone on
+            crash = self.crash = None  # the process has continued
 
         is_survivable = bool(_SURVIVABLE_TITLE.match(line))
         if (is_survivable or _FATAL_TITLE.match(line)) and not (crash and crash.is_survivable):

@@ -176,9 +176,7 @@ class CommandOutcome:
 
     def _judge_end(self, process: Process, fatal_signal: int, exit_code: int, *, decides_result: bool) -> None:
         """Record a nonzero status or a fatal signal, unless it is expected or its cause is already recorded."""
-        crash = process.error_output.crash
-        if crash and not crash.has_own_title and self._machine.scheduler.now_ns > crash.at_ns + _EXIT_DELAY_NS:
-            process.error_output.crash = None  # the process has logged a stack, and has gone on
+        process.error_output.forget_logged_stack(before_ns=self._machine.scheduler.now_ns - _EXIT_DELAY_NS)
         shell_code = _SHELL_SIGNAL_OFFSET + fatal_signal if fatal_signal else exit_code
         cause = self._cause_of_end(process, shell_code)
         if cause is None:
@@ -208,7 +206,7 @@ class CommandOutcome:
             self._tell_parent(process, shell_code, None)
 
     def _cause_of_end(self, process: Process, shell_code: int) -> ExitCause | None:
-        """Return what we have seen of the reason for an end, or None if that reason is already a failure of its own."""
+        """Return the observed reason for an end, or None if that reason is already recorded as a failure."""
         if process in self.lost_children:
             return ExitCause(Symptom.LOST_CHILD)
         if process.id in self._explained_ids and shell_code == 1:

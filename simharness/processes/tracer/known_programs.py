@@ -1,4 +1,4 @@
-"""What we know about other people's programs: which are tools, and which exits their authors intend.
+"""Tell tools from workers, and list the exits that the authors of common servers intend.
 
 A *tool*, such as `grep` or `pg_isready`, answers its parent with its exit status. A *worker* is any
 other child process. Its nonzero status is a failure, even if its parent replaces it.
