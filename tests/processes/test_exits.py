@@ -37,6 +37,21 @@ def test_a_report_is_found_however_its_writes_are_split(title: str, split: int) 
     assert crash_of(data[:split], data[split:]).title == title
 
 
+@pytest.mark.parametrize(
+    "entry",
+    [
+        b"2020/01/01 00:00:00.000001 server.go:3197: http: panic serving a:1: broken\ngoroutine 7 [running]:\n",
+        rb'{"date":"2020-01-01T00:00:00Z","level":"error","msg":"http: panic serving a:1: broken\ngoroutine 7"}',
+    ],
+)
+def test_the_panic_of_a_go_handler_is_found_in_any_log(entry: bytes) -> None:
+    output = ErrorOutput()
+    output.write_elsewhere(b"panic: only data\n", 0)
+    assert output.crash is None
+    output.write_elsewhere(entry, 0)
+    assert (output.crash.title, output.crash.is_survivable) == ("http: panic serving a:1: broken", True)
+
+
 def test_a_logged_stack_is_forgotten_when_the_process_goes_on() -> None:
     assert crash_of(b"Error: logged\n    at /m.js:1:1\n", b"served\n" * 20) is None
 
@@ -98,6 +113,9 @@ def test_only_a_clean_exit_is_a_refusal(name: str, output: list[str], is_refusal
         ("/usr/bin/node -e 1", True),
         ("/usr/bin/node worker.js", False),
         ("/usr/bin/python3.11 -c from multiprocessing", False),
+        ("/usr/bin/dash -ec exit 1", True),
+        ("/usr/bin/dash /usr/sbin/service", True),
+        ("/usr/bin/dash -e bin/worker.sh", False),
         ("/project/bin/worker", False),
         ("/build/target/release/worker", False),
     ],

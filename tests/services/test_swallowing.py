@@ -11,6 +11,8 @@ ERRORS = {
     "fails_in_try": CAUGHT,
     "fails_in_another_thread": CAUGHT,
     "fails_after_waiting": CAUGHT,
+    "fails_through_a_variable": CAUGHT,
+    "fails_in_one_of_two_checks": CAUGHT,
     "fails_before_a_rejection": CAUGHT,
     "fails_although_tolerant": "AssertionError: assert <Fail",
     "fails_in_a_tolerant_thread": "is None",

@@ -14,7 +14,9 @@ from typing import Final
 _FATAL_TITLE: Final = re.compile(r"panic: |fatal error: ")
 """Go is about to exit."""
 _RUST_TITLE: Final = re.compile(r"thread '.*' (\(\d+\) )?panicked at ")
-_SURVIVABLE_TITLE: Final = re.compile(rf'{_RUST_TITLE.pattern}|Exception in thread "|.{{0,40}}http2?: panic serving ')
+_HANDLER_PANIC: Final = ": panic serving "
+"""Go's HTTP server writes this to the program's logger, which may have any format and any destination."""
+_SURVIVABLE_TITLE: Final = re.compile(rf'^{_RUST_TITLE.pattern}|^Exception in thread "|http2?{_HANDLER_PANIC}')
 _FRAME: Final = re.compile(
     r'\s+(at .*:\d+|at .*\(.*\)$|File ".*", line \d|from \S+:\d|\S+\.go:\d+( \+0x|$))|Node\.js v\d|Crash dump is being written'
 )
@@ -60,6 +62,11 @@ class ErrorOutput:
         for line in lines:
             self._add_line(line[:_MAX_LINE_BYTES].decode("utf-8", "backslashreplace"), now_ns)
 
+    def write_elsewhere(self, data: bytes, now_ns: int) -> None:
+        """Take note of bytes that a Go program writes to another descriptor, which may be its log."""
+        if _HANDLER_PANIC.encode() in data:
+            self.write(data + b"\n", now_ns)
+
     def forget_logged_stack(self, *, before_ns: int) -> None:
         """Drop an old stack that no runtime has announced. The process has logged it, and has continued."""
         if self.crash and not self.crash.has_own_title and self.crash.at_ns < before_ns:
@@ -70,9 +77,10 @@ class ErrorOutput:
         if crash and not crash.has_own_title and not has_stack([*self.last_lines, line]):
             crash = self.crash = None  # the process has continued
 
-        is_survivable = bool(_SURVIVABLE_TITLE.match(line))
-        if (is_survivable or _FATAL_TITLE.match(line)) and not (crash and crash.is_survivable):
-            self.crash = CrashReport(line, [line], now_ns, has_own_title=True, is_survivable=is_survivable)
+        survivable = _SURVIVABLE_TITLE.search(line)
+        if (title := survivable or _FATAL_TITLE.match(line)) and not (crash and crash.is_survivable):
+            text = line[title.start() :].partition(r"\ngoroutine ")[0]  # a JSON logger puts the stack on the same line
+            self.crash = CrashReport(text, [line], now_ns, has_own_title=True, is_survivable=bool(survivable))
         elif _FRAME.match(line) and not (crash and (crash.has_own_title or self._continues_stack())):
             self.crash = CrashReport(self._title_of_stack(), [*self.last_lines, line], now_ns)
         elif crash and len(crash.lines) < _MAX_REPORT_LINES:

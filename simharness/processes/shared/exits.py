@@ -52,6 +52,8 @@ class Exit(NamedTuple):
     crash: CrashReport | None = None
     cause: ExitCause = ExitCause()
     is_worker: bool = False
+    script: str = ""
+    """The file or module that `program` runs, if that is an interpreter. A declaration may name either."""
 
     def is_declared(self, entries: Iterable[str], *, crash_needs_text: bool = False) -> bool:
         """Tell whether a declaration among `entries` covers this exit.
@@ -61,7 +63,7 @@ class Exit(NamedTuple):
         """
         lines = [self.crash.title] if self.crash else [*self.output, self.cause.traceback]
         for match in filter(None, map(DECLARATION.fullmatch, entries)):
-            if match["name"] != self.name or match["program"] not in (None, self.program):
+            if match["name"] != self.name or match["program"] not in (None, self.program, self.script):
                 continue
             if match["text"] is None and not (crash_needs_text and self.crash):
                 return True
@@ -100,7 +102,7 @@ class Exit(NamedTuple):
 
     def _declaration(self) -> str:
         """Return the narrowest declaration that also covers this exit in another run, where numbers differ."""
-        declaration = f"{self.name} of {self.program}" if self.is_worker else self.name
+        declaration = f"{self.name} of {self.script or self.program}" if self.is_worker else self.name
         if self.crash and (text := max(_VARYING_WORD.split(self.crash.title), key=len).strip()):
             declaration += f": {text[:_MAX_DECLARED_CHARS].rstrip()}"
         return declaration

@@ -45,6 +45,8 @@ _SHELL_SIGNAL_OFFSET: Final = 128
 """A shell exits with this status plus the signal that has ended its command."""
 _STOP_REQUESTS: Final = sum(map(signal_bit, (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGABRT)))
 """The signals with which a server stops its workers. gunicorn sends SIGABRT after a timeout."""
+_OWN_FAULT_SIGNALS: Final = (signal.SIGPIPE, signal.SIGALRM, signal.SIGVTALRM, signal.SIGPROF, signal.SIGXFSZ)
+"""The kernel sends these because of what a process has done, or when its own watchdog expires."""
 _EXIT_DELAY_NS: Final = NS_PER_S
 """How soon an exit must follow a panic, or the end of a child, to count as the same failure."""
 _LINES_BEFORE_CRASH: Final = 3
@@ -239,14 +241,16 @@ class CommandOutcome:
     def _describe_end(
         self, process: Process, fatal_signal: int, exit_code: int, cause: ExitCause, *, is_worker: bool
     ) -> Exit:
+        script = process.script if is_worker else ""
+        label = f"{process.name} {script}" if script not in ("", process.name) else process.name
         if fatal_signal:
             name = f"exit signal {fatal_signal}"
-            summary = f"{process.name} was ended by {signal.strsignal(fatal_signal)} (signal {fatal_signal})"
+            summary = f"{label} was ended by {signal.strsignal(fatal_signal)} (signal {fatal_signal})"
         else:
             name = f"exit status {exit_code}"
-            summary = f"{process.name} ended with {name}"
+            summary = f"{label} ended with {name}"
         output = self._last_output(process)
-        end = Exit(name, process.name, summary, output, process.error_output.crash, cause, is_worker)
+        end = Exit(name, process.name, summary, output, process.error_output.crash, cause, is_worker, process.script)
         return end._replace(cause=ExitCause(Symptom.DISK_ERROR)) if end.is_declared(DISK_EXITS) else end
 
     def _report_panic(self, process: Process) -> None:
@@ -280,7 +284,7 @@ def _is_logged_stack(end: Exit) -> bool:
 def _was_stopped(worker: Process, fatal_signal: int) -> bool:
     """Tell whether another process, or the scenario, has ended a worker or asked it to exit."""
     if fatal_signal:
-        return fatal_signal != signal.SIGPIPE and not worker.own_signals & signal_bit(fatal_signal)
+        return fatal_signal not in _OWN_FAULT_SIGNALS and not worker.own_signals & signal_bit(fatal_signal)
     return bool(worker.received_signals & ~worker.own_signals & _STOP_REQUESTS)
 
 

@@ -10,6 +10,7 @@ They cover the servers of the presets, also if another program starts such a ser
 import posixpath
 import re
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import Final
 
 _REDIS: Final = ("redis-server", "valkey-server")
@@ -35,23 +36,47 @@ DISK_EXITS: Final = (
 
 _INTERPRETER: Final = re.compile(r"(python|pypy|node|nodejs|deno|bun|java|dotnet|ruby|php)[\d.]*")
 _SHELLS: Final = ("sh", "dash", "bash", "zsh", "ksh", "busybox")
-_INLINE_OPTIONS: Final = ("-c", "-e")
+_INLINE_CODE: Final = re.compile(r"-[A-Z]*[ce]|--eval")
+_INLINE_COMMAND: Final = re.compile(r"-[a-z]*c[a-z]*")
+_OPTION_WITH_VALUE: Final = re.compile(r"-[a-z]*o|-[WXr]|--require|-cp|-classpath")
 _PROGRAM_FOLDERS: Final = ("bin", "sbin", "libexec")
 
 
-def is_tool(executable: str, arguments: Sequence[str], project: Sequence[str], *, is_first: bool = False) -> bool:
+def is_shell(executable: str) -> bool:
+    """Tell whether a program is a shell, whose forks are tools."""
+    return posixpath.basename(executable) in _SHELLS
+
+
+def script_of(executable: str, arguments: Sequence[str]) -> str:
+    """Return the file or module that an interpreter or a shell runs; empty for inline code and for other programs."""
+    is_interpreter = _INTERPRETER.fullmatch(posixpath.basename(executable))
+    if not (is_interpreter or is_shell(executable)):
+        return ""
+    inline_option = _INLINE_CODE if is_interpreter else _INLINE_COMMAND
+    for previous, argument in pairwise(arguments):
+        if inline_option.fullmatch(argument):
+            break
+        if not argument.startswith("-") and not _OPTION_WITH_VALUE.fullmatch(previous):
+            return argument
+    return ""
+
+
+def is_tool(executable: str, arguments: Sequence[str], project: Sequence[str]) -> bool:
     """Tell whether a process is a tool, judging by what it has just executed. A tool that listens becomes a worker.
 
-    Tools are shells and other installed executables. An interpreter is one only if its code is on the command line.
-    The first process of a peer is its service, unless it is a shell. That matters for the children that it forks.
+    Tools are installed executables and shell scripts, and shells and interpreters that run no script.
     """
-    folder, name = posixpath.split(executable)
-    if name in _SHELLS or is_first:
-        return name in _SHELLS
-    if _INTERPRETER.fullmatch(name):
-        is_inline = any(option in arguments[1:3] for option in _INLINE_OPTIONS)
-        return is_inline and not any("from multiprocessing" in argument for argument in arguments)
-    if folder.startswith("/usr/lib") or folder in ("/usr/bin", "/usr/sbin", "/bin", "/sbin"):
+    script = script_of(executable, arguments)
+    if _INTERPRETER.fullmatch(posixpath.basename(executable)):
+        return not (script or any("from multiprocessing" in argument for argument in arguments))
+    if is_shell(executable):
+        return not script or _is_installed(script, project)
+    return _is_installed(executable, project)
+
+
+def _is_installed(path: str, project: Sequence[str]) -> bool:
+    folder = posixpath.dirname(path)
+    if folder.startswith(("/usr/lib", "/usr/share/")) or folder in ("/usr/bin", "/usr/sbin", "/bin", "/sbin"):
         return True
-    is_in_project = any(executable.startswith(f"{directory}/") for directory in project)
+    is_in_project = not posixpath.isabs(path) or any(path.startswith(f"{directory}/") for directory in project)
     return posixpath.basename(folder) in _PROGRAM_FOLDERS and not is_in_project

@@ -28,7 +28,9 @@ def may_be_caught(*, is_truth_test: bool) -> bool:
         return False
     # The error of a thread or a task can be caught by code that is not on this stack.
     is_asserted = is_truth_test and _asserts_truth(user_frames[0])
-    return is_asserted or any(map(_catches_assertions, user_frames))
+    return is_asserted or any(
+        _catches_assertions(frame, line) for frame in user_frames for line in _lines_using_value(frame)
+    )
 
 
 def _package_of(frame: FrameType) -> str:
@@ -40,27 +42,55 @@ def _is_of_user(frame: FrameType) -> bool:
     return not (_package_of(frame) in sys.stdlib_module_names or is_harness_file(file) or is_library_file(file))
 
 
-def _catches_assertions(frame: FrameType) -> bool:
-    """Tell whether a frame is in a `try`, or in a `with` such as `suppress(Exception)`, that takes an `AssertionError`."""
+def _lines_using_value(frame: FrameType) -> list[int]:
+    """Return the current line, and each later `assert` of the function about a variable that this line assigns."""
+    file, line = frame.f_code.co_filename, frame.f_lineno
+    assigned = _names_in(
+        target for each in statements_in(file, ast.Assign) if spans(each, line) for target in each.targets
+    )
+    later_lines = {number for _, _, number in frame.f_code.co_lines() if number and number > line}
+    asserts = [each for each in statements_in(file, ast.Assert) if each.lineno in later_lines]
+    return [line, *[each.lineno for each in asserts if assigned & _names_in([each.test])]]
+
+
+def _catches_assertions(frame: FrameType, line: int) -> bool:
+    """Tell whether a line is in a `try`, or in a `with` such as `suppress(Exception)`, that takes an `AssertionError`."""
     for block in statements_in(frame.f_code.co_filename, ast.Try, ast.TryStar, ast.With):
         # A block around the definition of the function is not running.
         is_in_function = block.lineno >= frame.f_code.co_firstlineno
-        if not (is_in_function and any(spans(statement, frame.f_lineno) for statement in block.body)):
+        if not (is_in_function and any(spans(statement, line) for statement in block.body)):
             continue
         if isinstance(block, ast.With):
             if _name_assertions(item.context_expr for item in block.items):
                 return True
-        elif _name_assertions(handler.type or ast.Name("BaseException") for handler in block.handlers):
+        elif _name_assertions(
+            each.type or ast.Name("BaseException") for each in block.handlers if not _raises_again(each)
+        ):
             return True
     return False
 
 
+def _raises_again(handler: ast.ExceptHandler) -> bool:
+    last = handler.body[-1]
+    can_leave = any(isinstance(node, ast.Return | ast.Break | ast.Continue) for node in ast.walk(handler))
+    return isinstance(last, ast.Raise) and (last.exc is None or ast.unparse(last.exc) == handler.name) and not can_leave
+
+
 def _asserts_truth(frame: FrameType) -> bool:
-    """Tell whether a frame runs a plain `assert VALUE`, which fails for a false value."""
+    """Tell whether a frame runs `assert VALUE` or `assert VALUE and OTHER`, which fails for a false value."""
     statements = [each for each in statements_in(frame.f_code.co_filename, ast.Assert) if spans(each, frame.f_lineno)]
-    return any(isinstance(each.test, ast.Name | ast.Attribute | ast.Subscript | ast.Call) for each in statements)
+    return any(_needs_truth(each.test) for each in statements)
+
+
+def _needs_truth(test: ast.expr) -> bool:
+    if isinstance(test, ast.BoolOp):
+        return isinstance(test.op, ast.And) and not any(isinstance(value, ast.UnaryOp) for value in test.values)
+    return isinstance(test, ast.Name | ast.Attribute | ast.Subscript | ast.Call | ast.NamedExpr | ast.Await)
 
 
 def _name_assertions(expressions: Iterable[ast.expr]) -> bool:
-    nodes = [node for expression in expressions for node in ast.walk(expression)]
-    return any(isinstance(node, ast.Name) and node.id in _CATCHING_NAMES for node in nodes)
+    return not _names_in(expressions).isdisjoint(_CATCHING_NAMES)
+
+
+def _names_in(expressions: Iterable[ast.expr]) -> set[str]:
+    return {node.id for expression in expressions for node in ast.walk(expression) if isinstance(node, ast.Name)}

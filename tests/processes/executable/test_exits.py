@@ -51,6 +51,15 @@ CASES = {
     "pool_outage": (with_child_process(f"{IN_OUTAGE}raise SystemExit(3)"), []),
     "pool_error": (with_child_process("1 / 0"), ["ZeroDivisionError at <command>:3"]),
     "script": (shell(f"echo 'raise SystemExit(3)' > w.py; {PYTHON} w.py; true"), ["exit status 3"]),
+    "by_script": (
+        shell(
+            f"echo 'raise SystemExit(3)' > a.py; cp a.py b.py; {PYTHON} -u a.py; {PYTHON} -X utf8 b.py; true",
+            tolerate=["exit status 3 of b.py"],
+        ),
+        ["exit status 3"],
+    ),
+    "shell_script": (shell("echo '(exit 4); false; missing; exit 3' > w.sh; sh w.sh; true"), ["exit status 3"]),
+    "watchdog": (forking("signal.alarm(1); time.sleep(5)"), ["exit signal 14"]),
     "server": (
         shell(f"{PYTHON} -c 'import socket; socket.create_server((\"\", 80)); exit(3)'; true"),
         ["exit status 3"],

@@ -82,3 +82,28 @@ def passes_by_polling():
 def passes_eventually(world):
     attempts = [(1,), ()]
     world.eventually(lambda: verify(*attempts.pop()) or True)
+
+
+@sim.test(SYSTEM)
+def passes_if_the_handler_raises_again():
+    try:
+        assert [bool(judge(*found)) for found in ((), (1,))] == [False, True]
+    except Exception as error:
+        error.add_note("context")
+        raise
+
+
+@sim.test(SYSTEM)
+def fails_through_a_variable():
+    holds = bool(judge())
+    with suppress(Exception):
+        assert holds
+
+
+@sim.test(SYSTEM)
+def fails_in_one_of_two_checks(world):
+    def check():
+        assert judge() and judge(1)  # noqa: PT018  # the form under test
+
+    with suppress(Exception):
+        world.concurrently(check, [()])

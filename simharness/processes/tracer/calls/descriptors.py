@@ -76,6 +76,8 @@ _MAX_RANDOM_BYTES: Final = 1 << 25
 """Like Linux, return at most 32 MiB per call. See `getrandom(2)`."""
 _SIGNALFD: Final = "anon_inode:[signalfd]"
 _STANDARD_ERROR: Final = 2
+_MAX_LOG_ENTRY_BYTES: Final = 2**17
+"""Go cuts the stack of a handler's panic at half of this."""
 _SENDFILE_BYTES: Final = 65_536
 """`sendfile` may send less than it is asked for. The limit keeps a large file out of the tracer's memory."""
 _NAME_LENGTH_OFFSET: Final = MsgHdr.offset("namelen")
@@ -303,6 +305,8 @@ def _send(
     if descriptor == _STANDARD_ERROR and not thread.process.is_warm and thread.restarted is None:
         # A parent may collect this output, but a panic must still count. Our code in Python reports errors itself.
         thread.process.error_output.write(_gather(thread, buffers), machine.scheduler.now_ns)
+    elif thread.process.go_monitor and thread.restarted is None and buffers and buffers[0][1] <= _MAX_LOG_ENTRY_BYTES:
+        thread.process.error_output.write_elsewhere(_gather(thread, buffers[:1]), machine.scheduler.now_ns)
     if (stream := machine.streams.get(link)) is not None:
         data = _gather(thread, buffers)
         machine.output.write(thread, descriptor, stream, data)

@@ -8,6 +8,7 @@ order of creation. `Processes` translates between them. Waiting for children is 
 import errno
 import os
 import signal
+from pathlib import PurePath
 from typing import TYPE_CHECKING, Final
 
 from simharness.processes.net.errors import failure
@@ -39,7 +40,7 @@ from simharness.processes.tracer.abi.sched import (
 from simharness.processes.tracer.calls import children, futexes, signals
 from simharness.processes.tracer.calls.action import DONE, CallAction
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
-from simharness.processes.tracer.known_programs import is_tool
+from simharness.processes.tracer.known_programs import is_shell, is_tool, script_of
 from simharness.processes.tracer.ptrace import EXEC_STOP, EXIT_STOP, system_call
 from simharness.processes.tracer.threads import INIT_ID, Process, Thread, Wait, Waiting
 
@@ -340,9 +341,10 @@ def execute(thread: Thread, name: str, arguments: list[int]) -> bool:
     process.replace_program(name)
     command = os.fsdecode(process.read_file("cmdline")).split("\0")
     own_folders = (*thread.machine.start.template.project, str(thread.machine.disk.files))
-    process.is_worker = not is_tool(
-        process.link("exe"), command, own_folders, is_first=process is thread.machine.outcome.main
-    )
+    executable = process.link("exe")
+    process.is_shell = is_shell(executable)
+    process.script = PurePath(script_of(executable, command)).name
+    process.is_worker = process is thread.machine.outcome.main or not is_tool(executable, command, own_folders)
     thread.machine.processes.take_main_id(thread)
     thread.clear_tid_address = 0
     instructions.after_execve(thread)
