@@ -29,7 +29,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
     mask = known_secrets().mask
     report.sections = [(title, mask(text)) for title, text in report.sections]
     if hasattr(report, RECORDS_ATTRIBUTE):
-        setattr(report, RECORDS_ATTRIBUTE, map_strings(getattr(report, RECORDS_ATTRIBUTE), mask, with_keys=False))
+        setattr(report, RECORDS_ATTRIBUTE, map_strings(getattr(report, RECORDS_ATTRIBUTE), mask, keeps_fields=True))
     if isinstance(report.longrepr, tuple):
         path, line, reason = report.longrepr
         report.longrepr = (path, line, mask(reason))

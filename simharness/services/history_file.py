@@ -88,7 +88,7 @@ class HistoryFile:
         kept_starts = dict(list(content.starts.items())[-_KEPT_STARTS:])
         plain = msgspec.to_builtins(_Content(content.latest.after(fault_list.log), kept_starts))
         try:
-            write_file(self._path, msgspec.json.encode(map_strings(plain, known_secrets().mask, with_keys=False)))
+            write_file(self._path, msgspec.json.encode(map_strings(plain, known_secrets().mask, keeps_fields=True)))
         except (OSError, InputError, RefusedError):
             self._note(f"the next search cannot resume: {self._display_path} cannot be written")
         ignore_in_git(self._path)

@@ -11,13 +11,14 @@ Masking loses nothing, so a check that reads a bundle sees the events as they we
 if a secret is also an ordinary word. `secret_sources.py` decides which values are secrets.
 """
 
+import html
 import re
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from json import dumps
 from typing import Any, Final, NamedTuple
-from urllib.parse import quote, quote_plus, unquote
+from urllib.parse import quote, quote_plus, unquote, unquote_plus
 
 MIN_CHARS: Final = 6
 """A shorter value is never masked."""
@@ -25,6 +26,9 @@ OPENING: Final = "{{secret:"
 REFERENCE: Final = re.compile(r"\{\{secret:(?P<name>[\w.%~-]+)(?:@(?P<file>[\w.%~/-]+))?(?P<steps>(?:\|[\w-]+)*)\}\}")
 
 _URL_PASSWORD: Final = re.compile(r"://[^/:@\s]*:([^\s]+)@")
+_HEADER_TOKEN: Final = re.compile(r"\b(?:Bearer|Basic|Token) +([\w.~+/=-]+)", re.IGNORECASE)
+_PARAMETER: Final = r"""(?<!\w)(\w+) *= *(?:'((?:\\.|[^'\\])*)'|"([^"]*)"|\{([^}]*)\}|([^%s]+))"""
+"""`name=value`, where the value is in quotes or braces, or ends at a separator."""
 _SLICE: Final = re.compile(r"(\d{1,9})-(\d{1,9})")
 _ELLIPSIS: Final = re.compile(r"\.\.\.|…")
 _MIN_CUT_CHARS: Final = 4
@@ -50,10 +54,28 @@ def _base64(offset: int, value: str) -> str:
     return b64encode(data).decode()[(offset * 8 + 5) // 6 : len(data) * 8 // 6]
 
 
-def password_in(value: str) -> str:
-    """Return the password of a URL, or an empty string."""
-    match = _URL_PASSWORD.search(value)
-    return "" if match is None else unquote(match[1])
+def parts_of(value: str) -> dict[str, str]:
+    """Return the parts of a value that a program may use alone, by the step that names them in a reference.
+
+    These are the `password` of a URL, the `token` of an authorization header, and the parameters of
+    a query or a connection string, as written (`param-NAME`) and percent-decoded (`decoded-NAME`).
+    """
+    parts = {}
+    if password := _URL_PASSWORD.search(value):
+        parts["password"] = unquote(password[1])
+    if token := _HEADER_TOKEN.search(value):
+        parts["token"] = token[1]
+    if re.search(r"[?&]\w+=", value):
+        separators = r"?&\s"
+    elif re.match(r"[^=]*=[^\s;]*;", value):
+        separators = ";"
+    else:
+        separators = r"\s"
+    for name, *alternatives in re.findall(_PARAMETER % separators, value):
+        text = "".join(alternatives)
+        parts[f"param-{name}"] = text
+        parts[f"decoded-{name}"] = unquote_plus(text)
+    return parts
 
 
 _ENCODINGS: Final[Mapping[str, Callable[[str], str]]] = {
@@ -68,6 +90,9 @@ _ENCODINGS: Final[Mapping[str, Callable[[str], str]]] = {
     "form": lambda value: quote_plus(_to_bytes(value)),
     "shell": lambda value: value.replace("'", "'\"'\"'"),
     "sql": lambda value: value.replace("'", "''"),
+    "html": html.escape,
+    "jinja": lambda value: html.escape(value).replace("&quot;", "&#34;").replace("&#x27;", "&#39;"),  # Go too
+    "xml": partial(html.escape, quote=False),
     "hex": lambda value: _to_bytes(value).hex(),
     "base64": partial(_base64, 0),
     "base64_1": partial(_base64, 1),
@@ -84,8 +109,8 @@ def label_of(name: str, file: str = "") -> str:
 def text_of_reference(reference: re.Match[str], value: str) -> str | None:
     """Return what a reference stands for if its variable has `value`; None if it has an unknown step."""
     for step in reference["steps"].split("|")[1:]:
-        if step == "password":
-            value = password_in(value)
+        if step.partition("-")[0] in ("password", "token", "param", "decoded"):
+            value = parts_of(value).get(step, "")
         elif step in _ENCODINGS:
             value = _ENCODINGS[step](value)
         elif bounds := _SLICE.fullmatch(step):
@@ -95,24 +120,33 @@ def text_of_reference(reference: re.Match[str], value: str) -> str | None:
     return value
 
 
-def map_strings(value: Any, change: Callable[[str], str], *, with_keys: bool = True) -> Any:
-    """Return plain data with each string changed. A `kind` is a name in the code, and stays."""
+def map_strings(value: Any, change: Callable[[str], str], *, keeps_fields: bool = False) -> Any:
+    """Return plain data with each string changed. A `kind` is a name in the code, and stays.
+
+    With `keeps_fields`, so does each key that looks like the name of a field.
+    """
     if isinstance(value, str):
         return change(value)
     if isinstance(value, Mapping):
         return {
-            change(key) if with_keys and isinstance(key, str) else key: (
-                item if key == "kind" and _is_name(item) else map_strings(item, change, with_keys=with_keys)
+            key if not isinstance(key, str) or (keeps_fields and _is_field(key)) else change(key): (
+                item if key == "kind" and _is_name(item) else map_strings(item, change, keeps_fields=keeps_fields)
             )
             for key, item in value.items()
         }
     if isinstance(value, list | tuple):
-        return [map_strings(item, change, with_keys=with_keys) for item in value]
+        return [map_strings(item, change, keeps_fields=keeps_fields) for item in value]
     return value
 
 
 def _is_name(value: object) -> bool:
-    return isinstance(value, str) and value.isidentifier()
+    return isinstance(value, str) and value.replace("_", "").isalpha()
+
+
+@lru_cache(maxsize=1024)
+def _is_field(key: str) -> bool:
+    """Tell whether a key consists of ordinary words. Readers expect such a key, even if a secret is the same word."""
+    return key.isidentifier() and not _LOOKS_RANDOM.search(key)
 
 
 class Span(NamedTuple):
@@ -172,16 +206,21 @@ class Secrets:
         return _replace(text, [*self._whole_spans(text), *self._cut_spans(text)])
 
     def mask_fields(self, fields: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return a table with masked values. Its own keys are a format that readers expect, and stay."""
-        for value in fields.values():  # most events are flat and have no secret
+        """Return a table without secrets. The names of its own fields stay."""
+        for key, value in fields.items():  # most events are flat and have no secret
             if type(value) is not int and (type(value) is not str or self.mask(value) != value):
+                break
+            if self._mask_key(key) != key:
                 break
         else:
             return fields
         return {
-            key: value if key == "kind" and _is_name(value) else map_strings(value, self.mask)
+            self._mask_key(key): value if key == "kind" and _is_name(value) else map_strings(value, self.mask)
             for key, value in fields.items()
         }
+
+    def _mask_key(self, key: str) -> str:
+        return self.mask(key) if isinstance(key, str) and not _is_field(key) else key
 
     def spans(self, text: str) -> list[Span]:
         """Return where a text has secrets or parts of them. The spans may overlap."""

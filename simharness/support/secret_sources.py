@@ -18,13 +18,14 @@ from simharness.support.secret_masks import (
     MIN_CHARS,
     Secrets,
     label_of,
-    password_in,
+    parts_of,
 )
 
 _MIN_CHARS_WITH_ANY_NAME: Final = 8
 _CREDENTIAL_NAME: Final = re.compile(
     r"SECRET|TOKEN|PASSW|PASSPHRASE|CREDENTIAL|(KEYS?|PASS)($|_)|(^|_)(PW|AUTH|PIN|SALT)($|_)|_PWD$", re.IGNORECASE
 )
+_CREDENTIAL_PARAMETER: Final = re.compile(rf"{_CREDENTIAL_NAME.pattern}|^(PWD|SIG|SIGNATURE)$", re.IGNORECASE)
 _STANDARD_NAME: Final = re.compile(
     r"_|(\w+_|MAN|INFO|CLASS)?PATH|HOME|(OLD)?PWD|TMPDIR|SHELL|USER(NAME)?|LOGNAME|HOSTNAME|LANG(UAGE)?|TZ|TERM"
     r"|DJANGO_SETTINGS_MODULE|(LC_|XDG_|PYTHON|PYTEST_|VIRTUAL_ENV|CONDA_|SIMHARNESS_)\w*"
@@ -45,18 +46,25 @@ class Candidate(NamedTuple):
 
 
 def candidates_of(name: str, value: str, file: str = "") -> list[Candidate]:
-    """Return the value of a variable, and the password in it, as far as they can be secrets."""
+    """Return the value of a variable, and the credentials in it, as far as they can be secrets."""
     label = label_of(name, file)
-    password = password_in(value)
-    is_credential = bool(password or _CREDENTIAL_NAME.search(name))
+    parts = {step: text for step, text in parts_of(value).items() if _is_credential_part(step, text, name)}
+    is_credential = bool(parts or _CREDENTIAL_NAME.search(name))
     is_plain = not is_credential and _PLAIN.fullmatch(value) is not None
     if not (file or is_credential):
         if _STANDARD_NAME.fullmatch(name) or (is_plain and _CI_NAME.fullmatch(name)):
             return []
         is_plain = is_plain or _CI_NAME.fullmatch(name) is not None
     min_chars = MIN_CHARS if is_credential or (file and not is_plain) else _MIN_CHARS_WITH_ANY_NAME
-    both = (Candidate(label, value, is_plain), Candidate(f"{label}|password", password, is_plain=False))
-    return [candidate for candidate in both if _can_be_secret(candidate.value, min_chars)]
+    candidates = [Candidate(label, value, is_plain)]
+    candidates += [Candidate(f"{label}|{step}", text, is_plain=False) for step, text in parts.items()]
+    return [candidate for candidate in candidates if _can_be_secret(candidate.value, min_chars)]
+
+
+def _is_credential_part(step: str, text: str, variable: str) -> bool:
+    if step == "token":  # not in a phrase such as "Basic settings"
+        return bool(_CREDENTIAL_NAME.search(variable)) or not _PLAIN.fullmatch(text)
+    return step == "password" or bool(_CREDENTIAL_PARAMETER.search(step.partition("-")[2]))
 
 
 def _can_be_secret(value: str, min_chars: int) -> bool:

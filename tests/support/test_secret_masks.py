@@ -1,5 +1,6 @@
 """Which values are secrets, in which forms they are masked, and that masking loses nothing."""
 
+import html
 import json
 import reprlib
 import shlex
@@ -34,12 +35,14 @@ def restored(text: str, value: str) -> str:
         quote(VALUE),
         urlencode({"key": VALUE}),
         shlex.quote(VALUE),
+        html.escape(VALUE),
+        VALUE.replace("'", "&#39;").replace('"', "&#34;"),
         reprlib.repr(VALUE + "a" * 8),
         reprlib.repr("a" * 5 + VALUE),
         f"{VALUE[:5]}…",
         VALUE[-12:],
     ],
-    ids=range(12),
+    ids=range(14),
 )
 def test_escaped_and_cut_forms(text: str) -> None:
     masked = SECRETS.mask(text)
@@ -90,3 +93,29 @@ def test_the_password_of_a_url_is_masked_alone(monkeypatch: pytest.MonkeyPatch) 
     masked = secrets_from(candidates_of("DATABASE_URL", url)).mask_setting(text)
     assert masked == "{{secret:DATABASE_URL|password}} at postgres://app:{{secret:DATABASE_URL|password|url}}@db/app"
     assert revealed(masked) == text
+
+
+@pytest.mark.parametrize(
+    ("value", "part"),
+    [
+        ("host=db password=Tr0u&b4d;x dbname=inventory", "Tr0u&b4d;x"),
+        ("host=db password = 'made up 7' dbname=inventory", "made up 7"),
+        ("jdbc:postgresql://db/shop?user=inventory&password=Gx82%40kq", "Gx82@kq"),
+        ("jdbc:sqlserver://db;user=inventory;Pwd=Gx82 kq;encrypt=true", "Gx82 kq"),
+        ("https://api/inventory?api_key=Gx82+kq&page=2", "Gx82+kq"),
+        ("Bearer k8Jd72mQp0", "k8Jd72mQp0"),
+    ],
+    ids=range(6),
+)
+def test_a_credential_in_a_value_is_masked_alone(monkeypatch: pytest.MonkeyPatch, value: str, part: str) -> None:
+    monkeypatch.setenv("UPSTREAM", value)
+    secrets = secrets_from(candidates_of("UPSTREAM", value))
+    assert REFERENCE.fullmatch(secrets.mask(part))
+    assert revealed(secrets.mask(part)) == part
+    assert secrets.mask("inventory") == "inventory"
+
+
+def test_a_key_is_masked_unless_it_is_an_ordinary_word() -> None:
+    secrets = Secrets([("KEY", "Zq7Lm2Xw9"), ("WORD", "message")])
+    assert secrets.mask_fields({"Zq7Lm2Xw9": 3, "message": 4}) == {"{{secret:KEY}}": 3, "message": 4}
+    assert secrets.mask_fields({"kind": "Zq7Lm2Xw9"}) == {"kind": "{{secret:KEY}}"}

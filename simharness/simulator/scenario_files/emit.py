@@ -41,7 +41,7 @@ def emit(scenario: Scenario, *, brief: bool = False) -> str:
     secrets = secrets_of(scenario)
     # The search of the text saves a pass over every string. An escape could hide a secret from it.
     if "\\" in text or secrets.mask_setting(text) != text:
-        return tomli_w.dumps(map_strings(document, secrets.mask_setting, with_keys=False))
+        return tomli_w.dumps(map_strings(document, secrets.mask_setting, keeps_fields=True))
     return text
 
 
