@@ -25,7 +25,6 @@ from simharness.search.judge_run import ExampleResult, judge_example, run_exampl
 from simharness.search.scenario_header import UNDECIDED_REPLAY, Header, header_of
 from simharness.search.session_options import with_session_options
 from simharness.simulator.checks.claims import default_claim
-from simharness.simulator.plugins.external_peers import changed_inputs
 from simharness.simulator.plugins.overrides import option_warnings
 from simharness.simulator.scenario_files.loader import load
 from simharness.simulator.scenario_files.requirements import unmet_requirements
@@ -70,11 +69,13 @@ class ScenarioItem(pytest.Item):
         if reason := unmet_requirements(self.header.requires):
             raise UnavailableError(reason)
         session = session_options.current()
-        scenario = load(self.path, session.kinds, reconfigure=with_session_options).scenario
+        loaded = load(self.path, session.kinds, reconfigure=with_session_options)
+        scenario = loaded.scenario
+        changes = loaded.changed_inputs()
         # Warnings about command-line options are printed once, in the session summary.
         session_warnings = session.options.overrides.warnings()
         file_warnings = [line for line in option_warnings(scenario) if line not in session_warnings]
-        for note in (*changed_inputs(scenario), *file_warnings):
+        for note in (*changes, *file_warnings):
             self.warn(pytest.PytestWarning(note))
         example = run_example(scenario, session.kinds)
         reports = Reports(session)
@@ -93,6 +94,7 @@ class ScenarioItem(pytest.Item):
             if reasons:
                 mismatch = f"the run is Inconclusive: {'; '.join(reasons)}"
         if mismatch is not None:
+            mismatch = "; ".join([*changes, mismatch])  # first, because a change may be the cause
             raise ScenarioFailed(self._report_mismatch(mismatch, result, reports), result.failure)
         if self.header.expected == "fail-until-fix":
             pytest.xfail(f"reproduces: {self.header.reproduces}")

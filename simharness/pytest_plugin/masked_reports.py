@@ -10,11 +10,21 @@ import pytest
 from simharness.pytest_plugin.collect import ScenarioItem
 from simharness.pytest_plugin.reports import as_longrepr
 from simharness.pytest_plugin.session_state import IS_SEARCH, RECORDS_ATTRIBUTE
-from simharness.support.secret_masks import map_strings
-from simharness.support.secret_sources import known_secrets
+from simharness.support.secret_masks import REFERENCE, map_strings
+from simharness.support.secret_sources import is_literal, known_secrets, secrets_from, shell_candidates
 
 _HAS_SEARCHED = pytest.StashKey[bool]()
 """Only the report of the call has the records, but that of the teardown repeats its output."""
+
+
+def masked_id(parameter: str) -> str | None:
+    """Return the test id for a parameter that contains a secret, as in `secret-API_TOKEN`; None for any other parameter."""
+    found = [candidate for candidate in shell_candidates() if not candidate.is_plain and not is_literal(candidate)]
+    masked = secrets_from(found).mask_setting(parameter)
+    if masked == parameter:
+        return None
+    # A reference would be resolved when a file that holds the id is read.
+    return REFERENCE.sub(r"secret-\g<name>", masked).encode("unicode_escape").decode()
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

@@ -26,7 +26,7 @@ from typing import Final, Literal, TypedDict, cast
 
 from simharness.processes.executable.command import objection_to_directory
 from simharness.processes.shared import module_search
-from simharness.processes.shared.env_files import fingerprint
+from simharness.processes.shared.env_files import fingerprint, variables_of
 from simharness.processes.shared.program_events import EXECUTABLE_KIND
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.services.scenario_file.runner_settings import (
@@ -35,8 +35,10 @@ from simharness.services.scenario_file.runner_settings import (
 from simharness.services.shared.commands import COMMAND_PORT
 from simharness.services.shared.service_table import PROJECT_FILES
 from simharness.services.system.definitions import Service, ServiceSystem, as_tuple, service_words
+from simharness.simulator.scenario_files.scenario_secrets import strings_in
 from simharness.support.env_file import read_variables
 from simharness.support.errors import ArgumentError
+from simharness.support.secret_sources import variables_read_for
 
 _SCRIPT_IN_SHELL: Final = re.compile(r"\A#.*|(?P<python>\bpython3? +)(?P<script>[\w.][\w./-]*\.py)\b")
 """Matches `python script.py` in a shell command. The first alternative consumes a leading
@@ -78,7 +80,12 @@ def configs_for_sim_test(
     defaults = PeerConfig(python_path=_python_path(import_root), thread_order="drawn")
     module_search.extend_search_path(defaults["python_path"])
     start_directory = _StartDirectory(system, test_dir, import_root)
-    return _ConfigBuilder(system, test_dir, start_directory).build(defaults, test_module)
+    configs = _ConfigBuilder(system, test_dir, start_directory).build(defaults, test_module)
+    # The test peer imports the test module again, so it needs the shell variables from which the system was built.
+    if read := variables_read_for("\n".join(strings_in(configs))):
+        given = variables_of(configs[TEST_PEER])
+        configs[TEST_PEER]["env"] |= {name: value for name, value in read.items() if name not in given}
+    return configs
 
 
 def configs_for_pytest(system: ServiceSystem, folder: Path) -> dict[str, PeerConfig]:

@@ -7,6 +7,7 @@ from urllib.parse import unquote
 
 from simharness.support.env_file import read_variables
 from simharness.support.errors import InputError
+from simharness.support.fingerprints import FINGERPRINT_DIGITS, change_note, slow_hash
 from simharness.support.secret_masks import OPENING, REFERENCE, map_strings, text_of_reference
 from simharness.support.secret_sources import candidates_of, remember
 
@@ -22,6 +23,31 @@ def revealed(value: Any, missing: list[str] | None = None) -> Any:
         return REFERENCE.sub(lambda reference: _read_again(reference, problems), text) if OPENING in text else text
 
     return map_strings(value, reveal)
+
+
+def with_fingerprints(text: str) -> str:
+    """Add a fingerprint to each reference to a shell variable. An `env_file` has one for the whole file."""
+
+    def add(reference: re.Match[str]) -> str:
+        fingerprint = None if reference["fingerprint"] else _current_fingerprint(reference)
+        return f"{reference[0][:-2]}#{fingerprint}}}}}" if fingerprint else reference[0]
+
+    return REFERENCE.sub(add, text)
+
+
+def changed_variable_notes(text: str) -> list[str]:
+    """Return a note for each reference in a saved scenario whose shell variable has another value now."""
+    return [
+        change_note(f"the variable {unquote(reference['name'])}")
+        for reference in REFERENCE.finditer(text)
+        if reference["fingerprint"] and _current_fingerprint(reference) not in (None, reference["fingerprint"])
+    ]
+
+
+def _current_fingerprint(reference: re.Match[str]) -> str | None:
+    name = unquote(reference["name"])
+    value = None if reference["file"] else os.environ.get(name)
+    return slow_hash(value, f"simharness {name}")[:FINGERPRINT_DIGITS] if value else None
 
 
 def _read_again(reference: re.Match[str], missing: list[str]) -> str:

@@ -6,6 +6,7 @@ A *reference* names a variable and holds nothing of its value:
     {{secret:API_TOKEN@local.env}}        a variable of an `env_file`
     {{secret:DATABASE_URL|password|url}}  the password in its value, percent-encoded
     {{secret:API_TOKEN|0-12}}             its first 12 characters, which a shortened line has kept
+    {{secret:API_TOKEN#9f2c}}             in a scenario: with the fingerprint of the variable
 
 Masking loses nothing, so a check that reads a bundle sees the events as they were recorded, even
 if a secret is also an ordinary word. `secret_sources.py` decides which values are secrets.
@@ -23,7 +24,9 @@ from urllib.parse import quote, quote_plus, unquote, unquote_plus
 MIN_CHARS: Final = 6
 """A shorter value is never masked."""
 OPENING: Final = "{{secret:"
-REFERENCE: Final = re.compile(r"\{\{secret:(?P<name>[\w.%~-]+)(?:@(?P<file>[\w.%~/-]+))?(?P<steps>(?:\|[\w-]+)*)\}\}")
+REFERENCE: Final = re.compile(
+    r"\{\{secret:(?P<name>[\w.%~-]+)(?:@(?P<file>[\w.%~/-]+))?(?P<steps>(?:\|[\w-]+)*)(?:#(?P<fingerprint>\w+))?\}\}"
+)
 
 _URL_PASSWORD: Final = re.compile(r"://[^/:@\s]*:([^\s]+)@")
 _HEADER_TOKEN: Final = re.compile(r"\b(?:Bearer|Basic|Token) +([\w.~+/=-]+)", re.IGNORECASE)
@@ -219,7 +222,7 @@ class Secrets:
             for key, value in fields.items()
         }
 
-    def _mask_key(self, key: str) -> str:
+    def _mask_key(self, key: Any) -> Any:
         return self.mask(key) if isinstance(key, str) and not _is_field(key) else key
 
     def spans(self, text: str) -> list[Span]:

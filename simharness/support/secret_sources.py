@@ -8,6 +8,7 @@ Scenarios and bundles are masked with the secrets of their own scenario, so that
 on earlier tests. All other output is masked with `known_secrets`.
 """
 
+import json
 import os
 import re
 from collections.abc import Iterable
@@ -16,6 +17,7 @@ from typing import Final, NamedTuple
 
 from simharness.support.secret_masks import (
     MIN_CHARS,
+    OPENING,
     Secrets,
     label_of,
     parts_of,
@@ -34,15 +36,21 @@ _STANDARD_NAME: Final = re.compile(
 _CI_NAME: Final = re.compile(r"(GITHUB|GITLAB|RUNNER|CI|CIRCLE|BUILDKITE)_\w+")
 """A CI service sets dozens of these, to the names of the project, the branch and the job."""
 _PLAIN: Final = re.compile(r"[A-Za-z][a-z]*([ _-][a-z]+)*|[\d.:]+")
+_VARIABLE_READ: Final = re.compile(
+    r"""(?:environ(?P<subscript>\[)|environ\.get\(|getenv\()\s*["'](?P<name>\w+)["'](?!\] = )"""
+)
 _COMMON_VALUES: Final = ("localhost", "127.0.0.1", "postgres", "password", "simharness")
 
 
 class Candidate(NamedTuple):
-    """A value that may be a secret. `is_plain` is false if a match cannot be chance, or the name says that it is one."""
+    """A value that may be a secret."""
 
     label: str
     value: str
     is_plain: bool
+    """Whether it is an ordinary word or number, and not a credential."""
+    is_credential: bool
+    """Whether the name or the form of its variable says that it is a secret."""
 
 
 def candidates_of(name: str, value: str, file: str = "") -> list[Candidate]:
@@ -56,8 +64,10 @@ def candidates_of(name: str, value: str, file: str = "") -> list[Candidate]:
             return []
         is_plain = is_plain or _CI_NAME.fullmatch(name) is not None
     min_chars = MIN_CHARS if is_credential or (file and not is_plain) else _MIN_CHARS_WITH_ANY_NAME
-    candidates = [Candidate(label, value, is_plain)]
-    candidates += [Candidate(f"{label}|{step}", text, is_plain=False) for step, text in parts.items()]
+    candidates = [Candidate(label, value, is_plain, is_credential)]
+    candidates += [
+        Candidate(f"{label}|{step}", text, is_plain=False, is_credential=True) for step, text in parts.items()
+    ]
     return [candidate for candidate in candidates if _can_be_secret(candidate.value, min_chars)]
 
 
@@ -103,6 +113,8 @@ class _Known:
         self.labels: dict[str, str] = {}
         """The label of each value."""
         self.public_values: set[str] = set()
+        self.literals: set[str] = set()
+        """The values for which `is_literal` was true."""
         self.secrets: Secrets | None = None
         """None after a change."""
 
@@ -118,6 +130,39 @@ def remember(candidates: Iterable[Candidate], public_values: Iterable[str] = ())
     _KNOWN.public_values.update(public_values)
     if sizes != (len(_KNOWN.labels), len(_KNOWN.public_values)):
         _KNOWN.secrets = None
+
+
+def is_literal(candidate: Candidate, file_text: str = "") -> bool:
+    """Tell whether the user wrote a value in the project's source or in a scenario file, so that its variable matches by chance.
+
+    A credential never counts, because a reference is the safer mistake.
+    """
+    from simharness.support.project_source import imported_source  # noqa: PLC0415  # slow to import, and seldom needed
+
+    if candidate.is_credential:
+        return False
+    value = candidate.value
+    is_referenced = re.search(re.escape(OPENING + candidate.label) + "[|#}]", file_text)
+    is_in_file = not is_referenced and (value in file_text or json.dumps(value, ensure_ascii=False)[1:-1] in file_text)
+    if is_in_file or value in imported_source():
+        _KNOWN.literals.add(value)
+    return value in _KNOWN.literals
+
+
+def variables_read_for(settings: str) -> dict[str, str]:
+    """Return the shell variables that the project's source reads by name, and whose values are in `settings`."""
+    from simharness.support.project_source import imported_source  # noqa: PLC0415  # slow to import, and seldom needed
+
+    variables = {}
+    for read in _VARIABLE_READ.finditer(imported_source()):
+        name = read["name"]
+        value = os.environ.get(name)
+        if value is None or value not in settings or _STANDARD_NAME.fullmatch(name):
+            continue
+        # A short value may match by chance, so it counts only if the read would raise `KeyError` without it.
+        if len(value) >= MIN_CHARS or (read["subscript"] and re.search(rf"(?<!\w){re.escape(value)}(?!\w)", settings)):
+            variables[name] = value
+    return variables
 
 
 def known_secrets() -> Secrets:

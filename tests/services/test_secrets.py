@@ -9,7 +9,12 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
+from simharness.pytest_plugin.masked_reports import masked_id
+from simharness.simulator.plugins.registry import Kinds
+from simharness.simulator.scenario.links import LinkPolicy
 from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import load
+from simharness.support.secret_sources import variables_read_for
 
 SHELL = {"DB_PASSWORD": "MADEUPdbpass", "TENANT": "madeuptenant"}
 APP = """
@@ -24,13 +29,15 @@ while True:
 """
 TEST = """
 import os, socket, time
+import pytest
 import simharness as sim
 
-env = {"DATABASE_URL": f"postgres://app:{os.environ.get('DB_PASSWORD')}@db/app"}
-api = sim.service(f"python app.py {os.environ.get('TENANT')}", ready=8000, env=env, **%r)
+env = {"DATABASE_URL": f"postgres://app:{os.environ['DB_PASSWORD']}@db/app"}
+api = sim.service(f"python app.py {os.environ['TENANT']}", ready=8000, env=env, **%r)
 
+@pytest.mark.parametrize("password", [os.environ["DB_PASSWORD"]])
 @sim.test(sim.system(api=api, env_file="local.env"))
-def test_fails(world):
+def test_fails(world, password):
     key = os.environ["FILE_KEY"]
     with socket.create_connection(("api", 8000)) as client:
         for piece in (key[:7], key[7:], key):
@@ -125,3 +132,60 @@ def test_a_word_that_the_test_names_is_no_secret(tmp_path: Path, monkeypatch: py
     peer = f'{{ id = "database", kind = "program", initial_state = "ready", kind_config = {config} }}'
     Path("words.toml").write_text(f'name = "words"\nseed = 0\nduration_ns = 1\npeers = [{peer}]')
     assert "{{secret:" not in emit(sim.load("words.toml"))
+
+
+def unwritten(value: str) -> str:
+    """Return a value that is not a literal in this file."""
+    return value[::-1]
+
+
+def save_program(file: Path, env: dict[str, str]) -> str:
+    """Save the scenario of one program, and return its text."""
+    peers = sim.declare_peers({"a": ("program", {"entry": "http.server", "env": env})}, tick_ns=0)
+    text = emit(sim.Scenario(name="saved", seed=0, duration_ns=1, default_link=LinkPolicy(), peers=peers))
+    file.write_text(text)
+    return text
+
+
+def test_a_literal_stays_unless_it_is_a_credential(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CLOUD_REGION", "xx-east-1")
+    monkeypatch.setenv("CLOUD_TOKEN", "Qw3rTy7uIo9p")
+    text = save_program(tmp_path / "saved.toml", {"REGION": "xx-east-1", "KEY": "Qw3rTy7uIo9p"})
+    assert 'REGION = "xx-east-1"' in text
+    assert 'KEY = "{{secret:CLOUD_TOKEN#' in text
+
+
+def test_a_literal_of_a_scenario_file_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    region = unwritten("2-tsew-yy")
+    save_program(tmp_path / "saved.toml", {"REGION": region})
+    monkeypatch.setenv("CLOUD_REGION", region)
+    assert region in emit(sim.load(tmp_path / "saved.toml"))
+
+
+def test_a_changed_variable_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    region = unwritten("3-htron-zz")
+    monkeypatch.setenv("CLOUD_REGION", region)
+    file = tmp_path / "saved.toml"
+    assert region not in save_program(file, {"REGION": region})
+    assert load(file, Kinds()).changed_inputs() == []
+    monkeypatch.setenv("CLOUD_REGION", unwritten("4-htuos-zz"))
+    (note,) = load(file, Kinds()).changed_inputs()
+    assert note.startswith("the variable CLOUD_REGION has changed")
+
+
+def test_variables_have_the_order_of_the_saved_file() -> None:
+    (peer,) = sim.declare_peers({"a": ("program", {"entry": "http.server", "env": {"Z": "", "M": ""}})}, tick_ns=0)
+    assert list(peer.kind_config["env"]) == ["M", "Z"]
+
+
+def test_the_variables_that_the_test_peer_needs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SHOP_PORT", "81")
+    assert variables_read_for(f"serve --port {os.environ['SHOP_PORT']}") == {"SHOP_PORT": "81"}
+    assert variables_read_for("serve --port 8181") == {}
+
+
+def test_the_id_of_a_parameter(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CLOUD_TOKEN", "Qw3rTy7uIo9p")
+    monkeypatch.setenv("CLOUD_REGION", "xx-east-1")
+    assert masked_id("key Qw3rTy7uIo9p") == "key secret-CLOUD_TOKEN"
+    assert masked_id("xx-east-1") is None

@@ -41,8 +41,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Explain the first failure, and write the page of the run with the explanation."""
     kinds = Kinds()
-    scenario = load(args.file, kinds, seed=args.seed).scenario
-    formatting.print_env_file_notes(scenario, is_json=args.json)
+    loaded = load(args.file, kinds, seed=args.seed)
+    scenario = loaded.scenario
+    formatting.print_changed_inputs(loaded, is_json=args.json)
     out = page_path(args.out, args.file)
     try:
         explanation = explain(scenario, kinds, args.runs, ThrottledStatus().show_status)

@@ -1,7 +1,7 @@
 """`simharness replay`: check that a saved run (a bundle) can be reproduced exactly.
 
 The bundle's scenario runs again into a temporary bundle, and the digests of the two are compared.
-A difference means that the code has changed or is not deterministic.
+A difference means that the code or an input has changed, or that the code is not deterministic.
 """
 
 import argparse
@@ -40,7 +40,7 @@ def replay(args: argparse.Namespace) -> Divergence | None:
     loaded = load(original.root.joinpath("scenario.toml"), kinds)
     if not args.json:
         formatting.print_bugs(bugs_switched_on(loaded.scenario), option_warnings(loaded.scenario))
-    formatting.print_env_file_notes(loaded.scenario, is_json=args.json)
+    formatting.print_changed_inputs(loaded, is_json=args.json)
 
     with tempfile.TemporaryDirectory(prefix="simharness-replay-") as scratch:
         result = run_to_bundle(loaded, Path(scratch, "bundle"), kinds, drive=progress.finish, limits=UNLIMITED)
@@ -57,6 +57,8 @@ def replay(args: argparse.Namespace) -> Divergence | None:
         print(f"replayed to the same digest {recorded}")
     else:
         formatting.print_divergence(difference, "recorded", "replayed")
+        if loaded.changed_inputs():
+            print("The runs had different inputs: see the note at the top. Restore the old value to replay this bundle")
     return difference
 
 

@@ -314,7 +314,7 @@ class FileRun:
             if scenario.test is not None:  # the driver ends the run
                 duration = f"at most {duration}"
             print(f"scenario     {self._display_name}  seed {scenario.seed}  {duration} virtual")
-        formatting.print_env_file_notes(scenario, is_json=self.args.json)
+        formatting.print_changed_inputs(self._loaded, is_json=self.args.json)
 
     def _report_abort(self, abort: EngineAbort) -> None:
         print_error("\n".join([str(abort), *notes_of(abort)]))

@@ -65,8 +65,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Shrink one file; exit 0 at a local minimum, 3 if the limit of runs was reached first."""
     kinds = Kinds()
-    scenario = load(args.file, kinds, seed=args.seed).scenario
-    formatting.print_env_file_notes(scenario, is_json=args.json)
+    loaded = load(args.file, kinds, seed=args.seed)
+    scenario = loaded.scenario
+    formatting.print_changed_inputs(loaded, is_json=args.json)
     path = Path(args.out) if args.out is not None else _SHRUNK_DIR.joinpath(f"{default_name(args.file)}.toml")
     check_output_file(path, lambda data: data.startswith(_FILE_MARK.encode()), by="shrink")
     try:

@@ -13,6 +13,7 @@ from simharness.pytest_plugin.plugin import SESSION_HOOKS, load_session_hooks, r
 from simharness.pytest_plugin.session_state import CHECKS_BYTECODE, IS_SEARCH, OPTION_CHANGES, option, parse_count
 from simharness.services.pytest_plugin.settings import ENV_INI, SERVICES_INI, is_service_test, service_test_of
 
+_MASKS_IDS: Final = pytest.StashKey[bool]()
 OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "--simulate": {"action": "store_true", "help": "run the selected tests in the simulator, under many schedules"},
     "--sim-stall-ms": {"metavar": "N", "type": parse_count, "help": "maximum stall under --simulate (default: 20)"},
@@ -83,6 +84,25 @@ def pytest_pycollect_makeitem(collector: pytest.Collector, obj: object) -> None:
         service_test.bound_name()  # raises if the simulated process could not find the test by name
         service_test.take_decorators(obj)
         load_session_hooks(collector.config)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> Generator[None, None, None]:
+    """Tell `pytest_make_parametrize_id` whether it names the cases of a service test. Other tests keep their ids."""
+    metafunc.config.stash[_MASKS_IDS] = service_test_of(metafunc.function) is not None
+    try:
+        return (yield)
+    finally:
+        metafunc.config.stash[_MASKS_IDS] = False
+
+
+def pytest_make_parametrize_id(config: pytest.Config, val: object) -> str | None:
+    """Keep a secret out of the id of a service test, which also names its files."""
+    if not (config.stash.get(_MASKS_IDS, False) and isinstance(val, str | bytes | int)):
+        return None
+    from simharness.pytest_plugin.masked_reports import masked_id  # noqa: PLC0415  # slow to import
+
+    return masked_id(val.decode(errors="replace") if isinstance(val, bytes) else str(val))
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

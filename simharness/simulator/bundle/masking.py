@@ -21,7 +21,7 @@ from simharness.support.secret_sources import known_secrets
 def secrets_of_file(scenario_toml: str) -> Secrets:
     """Return the secrets of a resolved scenario file."""
     try:
-        return secrets_of(read_resolved(scenario_toml))
+        return secrets_of(read_resolved(scenario_toml), scenario_toml)
     except (ValueError, TypeError, LookupError):  # the file, or a peer's settings in it, are malformed
         return known_secrets()
 

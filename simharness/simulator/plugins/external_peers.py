@@ -9,6 +9,7 @@ from functools import cache
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.plugins.registry import Kinds, plugin_of_kind
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario
+from simharness.support.secret_lookup import changed_variable_notes
 
 
 @cache
@@ -44,9 +45,9 @@ def may_have_secrets(scenario: Scenario) -> bool:
     return bool(env_files_of(scenario.peers))
 
 
-def changed_inputs(scenario: Scenario) -> list[str]:
-    """Return a note for each input of a peer that has changed since the scenario was saved."""
-    notes: list[str] = []
+def changed_inputs(scenario: Scenario, saved_text: str) -> list[str]:
+    """Return a note for each shell variable and each input of a peer that has changed since the scenario was saved."""
+    notes = changed_variable_notes(saved_text)
     for peer in scenario.peers:
         if kind := external_kind(peer.kind):
             notes += kind.changed_inputs(peer.kind_config)

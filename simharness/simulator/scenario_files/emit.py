@@ -18,7 +18,9 @@ from simharness.simulator.plugins.external_peers import external_kind
 from simharness.simulator.scenario.mutations import as_table
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario
 from simharness.simulator.scenario.triggers import Triggered
+from simharness.simulator.scenario_files.kind_config import sort_keys
 from simharness.simulator.scenario_files.scenario_secrets import secrets_of
+from simharness.support.secret_lookup import with_fingerprints
 from simharness.support.secret_masks import map_strings
 
 _ALWAYS_WRITTEN: Final = ("at_ns", "preserve_state", "queue_discipline")
@@ -41,7 +43,7 @@ def emit(scenario: Scenario, *, brief: bool = False) -> str:
     secrets = secrets_of(scenario)
     # The search of the text saves a pass over every string. An escape could hide a secret from it.
     if "\\" in text or secrets.mask_setting(text) != text:
-        return tomli_w.dumps(map_strings(document, secrets.mask_setting, keeps_fields=True))
+        return with_fingerprints(tomli_w.dumps(map_strings(document, secrets.mask_setting, keeps_fields=True)))
     return text
 
 
@@ -121,15 +123,8 @@ def _peer_table(peer: PeerDecl) -> dict[str, Any]:
     if peer.tick_period_ns_override is not None:
         table["tick_period_ns_override"] = peer.tick_period_ns_override
     if peer.kind_config:
-        table["kind_config"] = _sort_keys(peer.kind_config)
+        table["kind_config"] = sort_keys(peer.kind_config)
     return table
-
-
-def _sort_keys(value: Any) -> Any:
-    """Return plain data with sorted keys in every table, so that equal values give equal text."""
-    if isinstance(value, dict):
-        return {key: _sort_keys(value[key]) for key in sorted(value)}
-    return [_sort_keys(item) for item in value] if isinstance(value, list | tuple) else value
 
 
 def _mesh_table(mesh: MeshDecl) -> dict[str, Any]:

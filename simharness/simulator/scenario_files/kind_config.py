@@ -47,14 +47,37 @@ def resolve_config(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> Vali
         >>> sim.extension.resolve_config(KIND, {"targets": ["z"]}, facts).errors[0].rule
         "'z' is not a declared peer"
     """
-    validated = (
-        kind.validate(raw, facts) if kind.Config is None else _resolve_with_schema(kind, kind.Config, raw, facts)
-    )
+    validated = _resolve(kind, raw, facts)
+    if not validated.errors and _has_unsorted_table(kind, validated.config):
+        # A saved file has sorted keys. A host can see their order, so it must be the same in the first run.
+        validated = _resolve(kind, sort_keys(dict(validated.config)), facts)
     if kind.initial_states is None or facts.initial_state in kind.initial_states:
         return validated
     states = " or ".join([f'"{state}"' for state in kind.initial_states])
     error = ConfigError("initial_state", f"a peer of kind {kind.kind_tag} starts {states}")
     return Validated(validated.config, (error, *validated.errors))
+
+
+def sort_keys(value: Any) -> Any:
+    """Return plain data with sorted keys in every table, so that equal values give equal text."""
+    if isinstance(value, dict):
+        return {key: sort_keys(value[key]) for key in sorted(value, key=str)}
+    return [sort_keys(item) for item in value] if isinstance(value, list | tuple) else value
+
+
+def _has_unsorted_table(kind: Kind, config: Mapping[str, Any]) -> bool:
+    # A schema fixes the order of its own fields.
+    return _is_unsorted(dict(config) if kind.Config is None else list(config.values()))
+
+
+def _is_unsorted(value: object) -> bool:
+    if isinstance(value, dict):
+        return list(value) != sorted(value, key=str) or any(map(_is_unsorted, value.values()))
+    return isinstance(value, list | tuple) and any(map(_is_unsorted, value))
+
+
+def _resolve(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> Validated:
+    return kind.validate(raw, facts) if kind.Config is None else _resolve_with_schema(kind, kind.Config, raw, facts)
 
 
 def _resolve_with_schema(

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.plugins.external_peers import changed_inputs
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.build import Reconfigure, build
 from simharness.simulator.scenario_files.merged_tables import merge
@@ -58,6 +59,14 @@ class Loaded(NamedTuple):
     def scenario_path(self) -> str:
         """The path of the file itself, relative to the scenario tree."""
         return self.sources[0].path
+
+    def changed_inputs(self) -> list[str]:
+        """Return a note for each shell variable and `env_file` that has changed since the file was saved."""
+        return changed_inputs(self.scenario, _text_of(self.sources))
+
+
+def _text_of(files: Sequence[Source | SourceFile]) -> str:
+    return "\n".join([file.content.decode() for file in files])
 
 
 def load(
@@ -118,7 +127,7 @@ def _merge_and_build(
             scenario = build(document, kinds, reconfigure)
     except RecursionError:
         raise refuse(chain[0].name, "(root)", "nested too deeply") from None
-    secrets_of(scenario)  # before a run can print one
+    secrets_of(scenario, _text_of(chain))  # before a run can print one
     return scenario
 
 
