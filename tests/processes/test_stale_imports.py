@@ -40,16 +40,39 @@ LIBRARIES = {
     "patcher.py": "import sys, time\ndef patch(): time.sleep = print\ndef vendor(path): sys.path.insert(0, path)",
     "vendored/reader.py": "LEVEL = 'vendored'",
     "plugins/plugin.py": "",
+    "zone.py": "import time\ndef offset(): return time.timezone\nOFFSET = offset()",
+    "epoch.py": "from datetime import datetime\nHOUR = datetime.fromtimestamp(0).hour",
+    "utc.py": "import time, _strptime\nfrom time import mktime\nfrom datetime import timezone\nUTC = timezone.utc",
+    "verbose.py": "import logging\nlog = logging.getLogger('v')\nIS_ON = log.isEnabledFor(10)\nlog.setLevel(30)",
+    "root_level.py": "import logging\nLEVEL = logging.getLogger().level",
+    "options.py": (
+        "OPTIONS = {'db': {'strict': False}}\nHOOKS = []\nTAGS = set()\nURL = None\n"
+        "def is_strict(): return OPTIONS['db']['strict']\nCACHE = {}\ndef get(key): return CACHE.setdefault(key, [])\n"
+        "class Settings: retries = 1\nsettings = Settings()"
+    ),
+    "strict.py": "from options import OPTIONS as O\nSTRICT = O['db']['strict']",
+    "tuned.py": "import options as o\nSEEN = len(o.HOOKS), len(o.TAGS), o.URL, o.settings.retries",
+    "caller.py": "import options\ndef load(): return options.is_strict()\nSTRICT = load()",
+    "registrant.py": "import options\noptions.get('a')\noptions.HOOKS.append(1)",
+    "modes.py": "_mode = None\ndef mode(): return _mode\ndef configure(new):\n    global _mode\n    _mode = new",
+    "mode_user.py": "from modes import mode\nMODE = mode()",
+    "holder.py": "from options import OPTIONS\ndef strict(): return OPTIONS['db']['strict']",
     "deprecated.py": "import warnings\nwarnings.warn('old', stacklevel=2)",
 }
 PRELOAD = [
     *("reader", "importer", "second_importer", "mode_reader", "writer", "color_reader", "counter"),
     *("package.part", "package.sibling", "lazy_user", "second_lazy_user", "native"),
     *("paylib", "sleeper", "namesake", "patcher"),
+    *("zone", "epoch", "utc", "verbose", "root_level", "strict", "tuned", "registrant", "holder", "caller"),
+    "mode_user",
 ]
 SET = "os.environ.update(LEVEL='new')\n"
 PAY = "os.environ.update(PAY_MODE='unsafe')\n"
 VENDOR = "import patcher; patcher.vendor(os.path.dirname(patcher.__file__) + '/{}')\n"
+ZONE = "import time; os.environ['TZ'] = 'EST5'; time.tzset()\n"
+DEBUG = "import logging; logging.basicConfig(level=logging.DEBUG)\n"
+STRICT = "import options; options.OPTIONS['db']['strict'] = True\n"
+IS_SHARED = "print('paylib' in sys.modules)"
 FINDER = """
 class Finder:
     def find_spec(name, path, target=None):
@@ -69,6 +92,21 @@ CASES = {
     "path": (f"{VENDOR.format('vendored')}import importer; print(importer.LEVEL)", "vendored"),
     "optional": (f"{VENDOR.format('plugins')}import sleeper; print(sleeper.plugin.__name__)", "plugin"),
     "finder": (FINDER, "reader"),
+    "time_zone": (f"{ZONE}import zone; print(zone.OFFSET)", "18000"),
+    "local_time": (f"{ZONE}import epoch; print(epoch.HOUR)", "19"),
+    "log_level": (f"{DEBUG}import verbose; print(verbose.IS_ON)", "True"),
+    "root_level": (f"{DEBUG}import root_level; print(root_level.LEVEL)", "10"),
+    "dictionary": (f"{STRICT}import strict; print(strict.STRICT)", "True"),
+    "called_function": (f"{STRICT}import caller; print(caller.STRICT)", "True"),
+    "cache": (f"import options; options.get('b'); import registrant; {IS_SHARED}", "True"),
+    "private_setting": ("import modes; modes.configure(2); import mode_user; print(mode_user.MODE)", "2"),
+    "set": ("import options; options.TAGS.add(1); import tuned; print(tuned.SEEN[1])", "1"),
+    "list": ("import options; options.HOOKS[:] = 1, 2; import tuned; print(tuned.SEEN[0])", "2"),
+    "none": ("import options; options.URL = 'db'; import tuned; print(tuned.SEEN[2])", "db"),
+    "instance": ("import options; options.settings.retries = 2; import tuned; print(tuned.SEEN[3])", "2"),
+    "class": ("import options; options.Settings.retries = 2; import tuned; print(tuned.SEEN[3])", "2"),
+    "unrelated_settings": (f"{ZONE}{DEBUG}{STRICT}import utc, holder, registrant, tuned; {IS_SHARED}", "True"),
+    "same_log_answer": (f"import logging; logging.root.setLevel(30); import verbose; {IS_SHARED}", "True"),
     "mock": (
         "from unittest import mock\nwith mock.patch('time.sleep'): import sleeper\nprint('paylib' in sys.modules)",
         "True",

@@ -1,4 +1,4 @@
-"""Record the inputs of each shared import: environment variables, and values from other modules.
+"""Record the inputs of each shared import: environment variables, log settings, and values from other modules.
 
 A *peer* is a simulated machine. Peers are forked from a *template* process, which imports modules before
 the program runs, and so before the program can change a variable. `ImportLog` records the *actions* of
@@ -10,13 +10,12 @@ each module, in order:
 
 `stale_imports.py` replays these actions when a peer imports the module. A `getenv` in C code cannot be
 recorded, so a `Load` of a shared library stands for all the reads that the library may make.
+A use of the local time zone is a `Read` of `TZ`.
 
 A *lazy attribute* is one that a package imports on first use, in its `__getattr__`. The log treats
 it as a submodule whose only action is that import.
 """
 
-import dis
-import inspect
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
@@ -25,11 +24,14 @@ from types import CodeType, FrameType, ModuleType
 from typing import Any, Final, NamedTuple
 
 from simharness.processes.guest.c_libraries import Library, LibraryLoads
+from simharness.processes.guest.code_names import CodeNames
 from simharness.processes.guest.import_hook import namespace_of
+from simharness.processes.guest.import_inputs import InputFinder, Inputs, is_standard
 
 _MACHINERY: Final = vars(sys.modules["_frozen_importlib"])
-_IMPORT_ALL: Final = ("*",)
-_ATTRIBUTE_READS: Final = ("IMPORT_FROM", "LOAD_ATTR", "LOAD_METHOD")
+TIME_ZONE: Final = "TZ"
+_LOCAL_TIME_FUNCTIONS: Final = ("localtime", "mktime", "ctime", "fromtimestamp", "astimezone", "timestamp")
+"""The functions of `time` and `datetime` that read the time zone in C code."""
 _LOAD_FUNCTION: Final = "_find_and_load_unlocked"
 """Python calls this function for each module that is not loaded yet, even if C code imports it."""
 
@@ -63,17 +65,14 @@ class Load(NamedTuple):
     environment: Mapping[str, str]
 
 
-Action = Import | Read | Write | Load
+class Query(NamedTuple):
+    """A look at a setting of the process, such as a log level. A peer repeats it, and compares the answers."""
 
-
-class Binding(NamedTuple):
-    """An attribute of another module, or an entry of `sys.modules`, that a module's top-level code names."""
-
-    namespace: Mapping[str, Any]
-    name: str
-    value: object
-    """Its value in the template."""
+    ask: Callable[[], object]
     label: str
+
+
+Action = Import | Read | Write | Load | Query
 
 
 class _LazyImport(NamedTuple):
@@ -107,8 +106,8 @@ class ImportLog:
         self._loading: list[str] = []
         """The modules that are being imported, outermost first."""
         self._lazy_imports: list[_LazyImport] = []
-        self._code: dict[str, CodeType] = {}
-        """The top-level code of each module that has an import."""
+        self._names: dict[str, CodeNames] = {}
+        """The names in the top-level code of each module that has an import."""
 
     @contextmanager
     def recording(self) -> Iterator[None]:
@@ -150,45 +149,26 @@ class ImportLog:
         frame: FrameType | None = sys._getframe()
         while frame is not None and frame.f_code.co_name != "<module>":
             module = frame.f_globals.get("__name__", "")
-            if module in self.actions and module not in self._loading[-1:] and not _is_standard(module):
+            if module in self.actions and module not in self._loading[-1:] and not is_standard(module):
                 helpers.append(module)
             frame = frame.f_back
         self.add(Read(variable, value, tuple(helpers)))
 
-    def bindings(self) -> dict[str, list[Binding]]:
-        """Return what each module may have taken from the modules that it imports. Call this after `recording`."""
-        bindings: dict[str, list[Binding]] = {}
-        shared: dict[tuple[str, str], Binding] = {}  # fewer objects, so a peer copies fewer pages when it reads them
-        for module, code in self._code.items():
-            imports = dict.fromkeys(action.module for action in self.actions[module] if isinstance(action, Import))
-            sources = [name for name in imports if name in sys.modules or name in self.actions]
-            names = dict.fromkeys(name for part in _top_level_code(code) for name in part.co_names)
-            if _IMPORT_ALL in code.co_consts:
-                names |= dict.fromkeys(namespace_of(module))
-            found = []
-            for source in sources:
-                if source == "__main__":
-                    continue
-                found.append(
-                    shared.setdefault(("", source), Binding(sys.modules, source, sys.modules.get(source), source))
-                )
-                namespace = namespace_of(source)
-                for name in filter(namespace.__contains__, names):
-                    if _may_be_patched(source, name, namespace[name]):
-                        binding = Binding(namespace, name, namespace[name], f"{source}.{name}")
-                        found.append(shared.setdefault((source, name), binding))
-            bindings[module] = found
-        return bindings
+    def add_time_zone_read(self) -> None:
+        """Record that the running code uses the local time zone."""
+        if self._loading[-1:] != ["_strptime"]:  # it renews its cache when the zone changes
+            value = vars(os.environ)["_data"].get(os.fsencode(TIME_ZONE))
+            self.add_read(TIME_ZONE, None if value is None else os.fsdecode(value))
 
-    def uses(self, module: str, binding: Binding) -> bool:
-        """Tell whether a module reads one of its `bindings`, and does not just have a function of that name. This is slow."""
-        code = self._code[module]
-        if binding.namespace is sys.modules:
-            return True
-        if _IMPORT_ALL in code.co_consts and namespace_of(module).get(binding.name) is binding.value:
-            return True
-        instructions = (instruction for part in _top_level_code(code) for instruction in dis.get_instructions(part))
-        return any(item.opname in _ATTRIBUTE_READS and item.argval == binding.name for item in instructions)
+    def inputs(self) -> dict[str, Inputs]:
+        """Return what each module may have taken from the modules that it imports. Call this after `recording`."""
+        inputs = {}
+        finder = InputFinder()
+        for module, names in self._names.items():
+            imports = dict.fromkeys(action.module for action in self.actions[module] if isinstance(action, Import))
+            sources = [name for name in imports if name != "__main__" and (name in sys.modules or name in self.actions)]
+            inputs[module] = finder.find(module, names, sources)
+        return inputs
 
     def _add_loads(self) -> None:
         """Record the shared libraries that were loaded since the last action."""
@@ -211,7 +191,14 @@ class ImportLog:
                 self._note_lazy_import(frame, module)
             frame = frame.f_back
         if frame is not None and self._loading and frame.f_globals.get("__name__") == self._loading[-1]:
-            self._code.setdefault(self._loading[-1], frame.f_code)
+            self._note_code(self._loading[-1], frame.f_code)
+
+    def _note_code(self, module: str, code: CodeType) -> None:
+        if module in self._names:
+            return
+        self._names[module] = CodeNames(code)
+        if any(name in self._names[module].used for name in _LOCAL_TIME_FUNCTIONS):
+            self.add_time_zone_read()
 
     def _note_lazy_import(self, frame: FrameType, module: str) -> None:
         """Remember an import by a running `__getattr__`, if that belongs to a module."""
@@ -237,23 +224,3 @@ class ImportLog:
             if is_cached and attribute not in lazy_import.earlier_attributes:
                 name = f"{lazy_import.package}.{attribute}"
                 self.actions.setdefault(name, [Import(lazy_import.package)]).append(Import(lazy_import.module))
-
-
-def _is_standard(module: str) -> bool:
-    return module.partition(".")[0] in sys.stdlib_module_names
-
-
-def _top_level_code(code: CodeType) -> Iterator[CodeType]:
-    """Yield the code of a module and of its classes, but not of its functions."""
-    yield code
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType) and not constant.co_flags & inspect.CO_OPTIMIZED:
-            yield from _top_level_code(constant)
-
-
-def _may_be_patched(module: str, name: str, value: object) -> bool:
-    """Tell whether an attribute is code or a library's constant. A module rebinds its other attributes itself."""
-    if name.startswith("__"):
-        return False
-    is_constant = type(value) in (str, bytes, int, float, bool, tuple) and not name.startswith("_")
-    return callable(value) or (is_constant and not _is_standard(module))

@@ -8,7 +8,8 @@ A module of the template is *pending* until the peer first imports it too. At th
 process would run the module, so we compare the inputs of its import (`import_log.py`) with the peer:
 
 - the environment variables that it has read, or that its C code may have read;
-- the functions, classes and constants that it has taken from other modules;
+- the time zone and the log settings, if it has looked at them;
+- the values that it has taken from other modules, and what is inside them (`import_inputs.py`);
 - the file that an import finds for it (`search_changes.py`).
 
 If one differs, the module is *stale*. Importing it again would not help: it may have left the old
@@ -29,11 +30,10 @@ from typing import Any, Final, NoReturn
 
 from simharness.processes.guest.hooks import before
 from simharness.processes.guest.import_hook import namespace_of
-from simharness.processes.guest.import_log import Action, Binding, Import, ImportLog, Load, Read, Write
+from simharness.processes.guest.import_inputs import Binding, is_same, is_scalar
+from simharness.processes.guest.import_log import TIME_ZONE, Action, Import, ImportLog, Load, Query, Read, Write
 from simharness.processes.guest.search_changes import SearchChanges
 
-_TIME_ZONE: Final = "TZ"
-"""C code reads it when it converts a time, not when it is loaded. Django always sets it, and libpq's dependencies name it."""
 _EXEMPT_PACKAGES: Final = ("simharness.", "unittest.mock.", "mock.", "freezegun.")
 """A test double is temporary. In a pytest session, an earlier test may have imported the module without it."""
 
@@ -60,8 +60,12 @@ class PendingImports:
 
     def __init__(self, log: ImportLog, machine_variables: Collection[str]) -> None:
         self._machine_variables = machine_variables
-        self._log = log
-        self._bindings = log.bindings()
+        self._inputs = log.inputs()
+        self._answers = {
+            module: [(query, query.ask()) for query in queries]
+            for module, actions in log.actions.items()
+            if (queries := [action for action in actions if isinstance(action, Query)])
+        }
         self._search = SearchChanges(log.actions)
         self._on_stale: Callable[[str], NoReturn] | None = None
         """None until `start`. Only the simulator's own imports come earlier."""
@@ -136,20 +140,33 @@ class PendingImports:
     def _why_stale(self, reached: Sequence[str]) -> str:
         """Return any other reason why one of the modules that an import reaches is stale, or an empty string."""
         for module in reached:
-            for binding in self._bindings.get(module, ()):
-                if binding.namespace.get(binding.name) is binding.value:
-                    continue
-                if _is_patched(module, binding) and self._log.uses(module, binding):
-                    return (
-                        f"{module} uses {binding.label} on import, and the program has replaced that. The simulator has "
-                        f"imported {module} in advance. Import it before the patch"
-                    )
+            if label := self._changed_input(module):
+                return (
+                    f"{module} uses {label} on import, and the program has changed that. The simulator has "
+                    f"imported {module} in advance. Import it before the change"
+                )
         if moved := self._search.moved_module(reached):
             return (
                 f"the program has changed where Python finds {moved}, which the simulator has looked for in advance. "
                 "Name the directory in `python_path`"
             )
         return self._why_helper_is_stale()
+
+    def _changed_input(self, module: str) -> str:
+        """Return the label of a setting or a value that a module uses and that has changed, or an empty string."""
+        for query, answer in self._answers.get(module, ()):
+            if query.ask() != answer:
+                return query.label
+        inputs = self._inputs.get(module)
+        if inputs is None:
+            return ""
+        for binding in inputs.bindings:
+            if binding.namespace.get(binding.name) is not binding.value and _is_patched(module, binding):
+                return binding.label
+        for contents in inputs.contents:
+            if contents.has_changed():
+                return contents.label
+        return ""
 
     def _why_helper_is_stale(self) -> str:
         """Check the modules in use for a value that they may have cached on behalf of a module that is still pending."""
@@ -163,7 +180,8 @@ class PendingImports:
         """Return a variable that the library may have read, and that has another value in this peer."""
         environment = {**os.environ, **self._c_variables, **writes}
         for variable in {**environment, **load.environment}:
-            if variable in self._machine_variables or variable == _TIME_ZONE:
+            # C code reads the zone when it converts a time, not when it is loaded. Django always sets it.
+            if variable in self._machine_variables or variable == TIME_ZONE:
                 continue
             has_changed = environment.get(variable) != load.environment.get(variable)
             if has_changed and load.library.may_read(variable):
@@ -223,9 +241,11 @@ def _is_patched(module: str, binding: Binding) -> bool:
     if binding.name not in binding.namespace:  # such as a hidden lazy attribute
         return False
     value = binding.namespace[binding.name]
-    if type(value) in (str, int, float, bytes) and value == binding.value:
+    if is_same(value, binding.value):
         return False
-    if namespace_of(module).get(binding.name, binding) is value:
+    if binding.name.startswith("_") and binding.value is None and not is_scalar(value):  # an object made on first use
+        return False
+    if callable(value) and namespace_of(module).get(binding.name, binding) is value:
         return False
     return not _is_exempt(value)
 
