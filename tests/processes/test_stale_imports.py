@@ -54,7 +54,7 @@ LIBRARIES = {
     "tuned.py": "import options as o\nSEEN = len(o.HOOKS), len(o.TAGS), o.URL, o.settings.retries",
     "caller.py": "import options\ndef load(): return options.is_strict()\nSTRICT = load()",
     "registrant.py": "import options\noptions.get('a')\noptions.HOOKS.append(1)",
-    "modes.py": "_mode = None\ndef mode(): return _mode\ndef configure(new):\n    global _mode\n    _mode = new",
+    "modes.py": "_mode = 1\ndef mode(): return _mode\ndef configure(new):\n    global _mode\n    _mode = new",
     "mode_user.py": "from modes import mode\nMODE = mode()",
     "holder.py": "from options import OPTIONS\ndef strict(): return OPTIONS['db']['strict']",
     "deprecated.py": "import warnings\nwarnings.warn('old', stacklevel=2)",

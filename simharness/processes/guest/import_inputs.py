@@ -124,13 +124,18 @@ class InputFinder:
         """Add a global if it is code or a library's setting. A module rebinds its other globals itself."""
         module = str(namespace.get("__name__"))
         value = namespace[name]
-        is_setting = (is_scalar(value) or not name.startswith("_")) and type(value) is not ModuleType
+        if name.startswith("_"):
+            is_setting = (
+                _is_scalar(value) and value is not None
+            )  # None usually stands for a value computed on first use
+        else:
+            is_setting = type(value) is not ModuleType
         if not name.startswith("__") and (callable(value) or (is_setting and not is_standard(module))):
             self._add_binding(namespace, namespace, name, f"{module}.{name}")
 
     def _add_object(self, value: Any, label: str, names: CodeNames, depth: int) -> None:
         """Add the inputs inside a value, for code that has these names."""
-        if is_scalar(value) or depth > _MAX_DEPTH or value is sys.modules or value is sys.path:
+        if _is_scalar(value) or depth > _MAX_DEPTH or value is sys.modules or value is sys.path:
             return
         if type(value) is FunctionType:
             self._add_function(value, depth)
@@ -187,7 +192,7 @@ class InputFinder:
 
 def is_same(first: object, second: object) -> bool:
     """Tell whether two values are one object, or equal numbers or strings."""
-    return first is second or (type(first) is type(second) and is_scalar(first) and first == second)
+    return first is second or (type(first) is type(second) and _is_scalar(first) and first == second)
 
 
 def is_standard(module: str) -> bool:
@@ -195,7 +200,7 @@ def is_standard(module: str) -> bool:
     return module.partition(".")[0] in sys.stdlib_module_names
 
 
-def is_scalar(value: object) -> bool:
+def _is_scalar(value: object) -> bool:
     """Tell whether a value is a number, a string or None."""
     return id(type(value)) in _SCALAR_IDS
 
@@ -210,7 +215,9 @@ def _entries_of(container: Any) -> tuple[object, ...]:
 
 def _settings_in(table: Any) -> tuple[object, ...]:
     """Return the keys and values of those entries that map a string to a scalar."""
-    return tuple(part for entry in dict.items(table) if type(entry[0]) is str and is_scalar(entry[1]) for part in entry)
+    return tuple(
+        part for entry in dict.items(table) if type(entry[0]) is str and _is_scalar(entry[1]) for part in entry
+    )
 
 
 def _instance_attributes(value: object) -> Mapping[str, Any]:

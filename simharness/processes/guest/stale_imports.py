@@ -30,7 +30,7 @@ from typing import Any, Final, NoReturn
 
 from simharness.processes.guest.hooks import before
 from simharness.processes.guest.import_hook import namespace_of
-from simharness.processes.guest.import_inputs import Binding, is_same, is_scalar
+from simharness.processes.guest.import_inputs import Binding, is_same
 from simharness.processes.guest.import_log import TIME_ZONE, Action, Import, ImportLog, Load, Query, Read, Write
 from simharness.processes.guest.search_changes import SearchChanges
 
@@ -242,8 +242,6 @@ def _is_patched(module: str, binding: Binding) -> bool:
         return False
     value = binding.namespace[binding.name]
     if is_same(value, binding.value):
-        return False
-    if binding.name.startswith("_") and binding.value is None and not is_scalar(value):  # an object made on first use
         return False
     if callable(value) and namespace_of(module).get(binding.name, binding) is value:
         return False
