@@ -56,6 +56,7 @@ LIBRARIES = {
     "registrant.py": "import options\noptions.get('a')\noptions.HOOKS.append(1)",
     "modes.py": "_mode = 1\ndef mode(): return _mode\ndef configure(new):\n    global _mode\n    _mode = new",
     "mode_user.py": "from modes import mode\nMODE = mode()",
+    "searcher.py": "from importlib.machinery import PathFinder\nFIND = PathFinder.find_spec",
     "holder.py": "from options import OPTIONS\ndef strict(): return OPTIONS['db']['strict']",
     "deprecated.py": "import warnings\nwarnings.warn('old', stacklevel=2)",
 }
@@ -64,7 +65,7 @@ PRELOAD = [
     *("package.part", "package.sibling", "lazy_user", "second_lazy_user", "native"),
     *("paylib", "sleeper", "namesake", "patcher"),
     *("zone", "epoch", "utc", "verbose", "root_level", "strict", "tuned", "registrant", "holder", "caller"),
-    "mode_user",
+    *("mode_user", "searcher"),
 ]
 SET = "os.environ.update(LEVEL='new')\n"
 PAY = "os.environ.update(PAY_MODE='unsafe')\n"
@@ -100,6 +101,7 @@ CASES = {
     "called_function": (f"{STRICT}import caller; print(caller.STRICT)", "True"),
     "cache": (f"import options; options.get('b'); import registrant; {IS_SHARED}", "True"),
     "private_setting": ("import modes; modes.configure(2); import mode_user; print(mode_user.MODE)", "2"),
+    "hook_of_simulator": (f"import searcher; {IS_SHARED}", "True"),
     "set": ("import options; options.TAGS.add(1); import tuned; print(tuned.SEEN[1])", "1"),
     "list": ("import options; options.HOOKS[:] = 1, 2; import tuned; print(tuned.SEEN[0])", "2"),
     "none": ("import options; options.URL = 'db'; import tuned; print(tuned.SEEN[2])", "db"),
@@ -173,7 +175,17 @@ def test_a_program_imports_as_on_linux(case: str) -> None:
 @pytest.mark.slow
 def test_a_command_imports_as_on_linux() -> None:
     """Both runtimes have the same check, and each stale case costs a cold start, so a few stand for all."""
-    cases = ("extension", "cached_elsewhere", "path", "write", "set_too_late", "unrelated_path", "traceback", "warning")
+    cases: tuple[str, ...] = (
+        "extension",
+        "cached_elsewhere",
+        "path",
+        "write",
+        "set_too_late",
+        "unrelated_path",
+        "traceback",
+        "warning",
+    )
+    cases += ("hook_of_simulator", "time_zone")
     peers = {case: support.python("app/node.py", CASES[case][0], **SETTINGS) for case in cases}
     ran = support.run(peers)
     assert {case: ran.printed(case) for case in cases} == {case: [CASES[case][1]] for case in cases}

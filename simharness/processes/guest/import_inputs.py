@@ -124,12 +124,8 @@ class InputFinder:
         """Add a global if it is code or a library's setting. A module rebinds its other globals itself."""
         module = str(namespace.get("__name__"))
         value = namespace[name]
-        if name.startswith("_"):
-            is_setting = (
-                _is_scalar(value) and value is not None
-            )  # None usually stands for a value computed on first use
-        else:
-            is_setting = type(value) is not ModuleType
+        is_plain = _is_scalar(value) and value is not None  # a private None is usually computed on first use
+        is_setting = is_plain if name.startswith("_") else type(value) is not ModuleType
         if not name.startswith("__") and (callable(value) or (is_setting and not is_standard(module))):
             self._add_binding(namespace, namespace, name, f"{module}.{name}")
 

@@ -250,6 +250,8 @@ def _is_patched(module: str, binding: Binding) -> bool:
 
 def _is_exempt(value: Any) -> bool:
     """Tell whether a replacement is a hook of the simulator, or a test double. It may be a proxy, so go by its type."""
+    if issubclass(type(value), classmethod | staticmethod):
+        value = value.__func__
     if issubclass(type(value), partial):
         value = value.func
     if type(value) in (FunctionType, MethodType):
