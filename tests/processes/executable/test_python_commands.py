@@ -318,7 +318,7 @@ def test_records_and_errors_are_events_also_in_a_forked_worker(project: Path) ->
 
 
 def test_a_process_that_starts_by_exec_has_the_same_events(project: Path) -> None:
-    """Also without variables, and with a hook or a `sitecustomize` of its own. Another Python is left alone."""
+    """Also without variables, and with a hook or a `sitecustomize` of its own. Another Python shows only its exit."""
     code = """\
         import logging, sys
         logging.info({"kind": "Worked"})
@@ -339,7 +339,7 @@ def test_a_process_that_starts_by_exec_has_the_same_events(project: Path) -> Non
     )
     assert [len(ran.of(peer, "Worked")) for peer in "abcd"] == [1, 1, 1, 0]
     signatures = [[event["signature"] for event in ran.of(peer, "ProgramFailed")] for peer in "abcd"]
-    assert signatures == [["KeyError at job.py:5"], ["KeyError at job.py:5"], [], []]
+    assert signatures == [["KeyError at job.py:5"], ["KeyError at job.py:5"], [], ["exit status 1"]]
     assert 'File "job.py", line 5, in <module>' in ran.of("a", "ProgramFailed")[0]["traceback"]
     assert ran.printed("a") == ["customized"]
     assert "KeyError: 'key'" in ran.printed("d")

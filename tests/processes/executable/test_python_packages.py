@@ -56,7 +56,8 @@ def test_children_run_and_psutil_sees_them() -> None:
 def test_gunicorn_replaces_a_worker_and_reports_its_errors() -> None:
     server = {"command": ["gunicorn", "--workers", "2", "--bind", "0.0.0.0:8000", f"{APPS}.web:wsgi"]}
     ran = run_twice(server=server, client={"entry": f"{APPS}.web:client"})
-    assert (ran.printed("client"), signatures(ran)) == (["200", "500", "closed", "200"], ["LookupError at web.py:11"])
+    assert ran.printed("client") == ["200", "500", "closed", "200"]
+    assert signatures(ran) == ["LookupError at web.py:11", "exit signal 9"]
     assert sum("Booting worker" in event["text"] for event in ran.of("server", "ProgramLogged")) == 3
 
 
@@ -67,7 +68,8 @@ def test_uvicorn_replaces_a_worker_and_reports_its_errors() -> None:
     ran = run_twice(
         server={"command": ["uvicorn", *options, f"{APPS}.web:asgi"]}, client={"entry": f"{APPS}.web:client"}
     )
-    assert (ran.printed("client"), signatures(ran)) == (["200", "500", "closed", "200"], ["LookupError at web.py:11"])
+    assert ran.printed("client") == ["200", "500", "closed", "200"]
+    assert signatures(ran) == ["LookupError at web.py:11", "exit signal 9"]
     assert sum("Started server process" in event["text"] for event in ran.of("server", "ProgramLogged")) == 3
 
 
