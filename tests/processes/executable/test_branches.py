@@ -79,7 +79,13 @@ def branched(
 
 
 def test_processes_threads_and_signals_are_copied() -> None:
-    peers = {"a": python("-S", str(ROOT / "tests/processes/apps/process_state.py"))}
+    peers = {
+        "a": python(
+            "-S",
+            str(ROOT / "tests/processes/apps/process_state.py"),
+            tolerate=[f"exit status {status}" for status in (3, 7)],
+        )
+    }
     cold = run(peers)
     ran, connection = branched(peers, S, 1_600 * MS, 1_900 * MS)
     assert (connection.refusals, len(connection.snapshots), cold.failures()) == ([], 3, [])

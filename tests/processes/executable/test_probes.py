@@ -39,7 +39,10 @@ def results(*arguments: str, tolerate: tuple[str, ...] = ()) -> list[dict[str, s
 
 
 def test_processes_signals_and_files_are_as_on_linux() -> None:
-    real, simulated = results("system_probes")
+    exits = [f"exit status {status}" for status in (1, 3, 5, 6, 7)] + [
+        f"exit signal {number}" for number in (9, 13, 15)
+    ]
+    real, simulated = results("system_probes", tolerate=tuple(exits))  # children answer through their ends
     assert len(real) >= 50
     assert simulated == real
 

@@ -27,10 +27,10 @@ def write_project(path: Path, script: str) -> Path:
     return project(path, test_runs=_PROPERTY.format(script=script))
 
 
-def test_two_examples_take_three_runs(tmp_path: Path) -> None:
+def test_only_the_first_and_the_largest_example_run_again(tmp_path: Path) -> None:
     done = run_pytest(write_project(tmp_path, "true"), *_OPTIONS)
     assert done.returncode == 0, done.stdout
-    assert len(tmp_path.joinpath("log/runs").read_text().split()) == 3
+    assert len(tmp_path.joinpath("log/runs").read_text().split()) == 4
 
 
 def test_the_one_repeat_finds_nondeterminism(tmp_path: Path) -> None:
