@@ -48,9 +48,10 @@ def resolve_config(kind: Kind, raw: Mapping[str, Any], facts: PeerFacts) -> Vali
         "'z' is not a declared peer"
     """
     validated = _resolve(kind, raw, facts)
-    if not validated.errors and _has_unsorted_table(kind, validated.config):
-        # A saved file has sorted keys. A host can see their order, so it must be the same in the first run.
-        validated = _resolve(kind, sort_keys(dict(validated.config)), facts)
+    match validated:  # a third-party kind may return anything
+        case (dict() as config, []) if _has_unsorted_table(kind, config):
+            # A saved file has sorted keys. A host can see their order, so it must be the same in the first run.
+            validated = _resolve(kind, sort_keys(config), facts)
     if kind.initial_states is None or facts.initial_state in kind.initial_states:
         return validated
     states = " or ".join([f'"{state}"' for state in kind.initial_states])
