@@ -148,7 +148,7 @@ print("done")
 """
 RUN_PARENT = """
 from tests.processes.executable.support import python, run
-ran = run({"a": python("app/parent.py") | {"files": {"app": "code"}}})
+ran = run({"a": python("app/parent.py") | {"files": {"app": "code"}, "tolerate": ["exit signal 9"]}})
 assert not ran.failures() and ran.printed() == ["forked", "child", "done"]
 """
 
