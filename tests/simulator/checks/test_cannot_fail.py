@@ -77,7 +77,7 @@ def test_a_stored_file_still_loads():
 
 
 @pytest.mark.slow
-def test_a_property_is_vacuous_if_its_template_finds_no_peers(tmp_path):
+def test_a_property_fails_if_its_template_finds_no_peers(tmp_path):
     tmp_path.joinpath("test_typo.py").write_text(
         "import simharness as sim\n"
         "from simharness.systems.swim.assertions import AllAliveThroughout\n"
@@ -90,4 +90,4 @@ def test_a_property_is_vacuous_if_its_template_finds_no_peers(tmp_path):
     )
     output = run_pytest(tmp_path, "-q").stdout
     assert "1 failed" in output
-    assert "it cannot fail: it has fewer than two peers" in output
+    assert "field: assertions[0].peers\nrule: must not be empty" in output
