@@ -2,6 +2,7 @@
 
 import os
 import re
+from collections.abc import Mapping  # noqa: TC003  # already loaded
 from typing import Any
 from urllib.parse import unquote
 
@@ -53,7 +54,7 @@ def _current_fingerprint(reference: re.Match[str]) -> str | None:
 def _read_again(reference: re.Match[str], missing: list[str]) -> str:
     name = unquote(reference["name"])
     file = unquote(reference["file"] or "")
-    variables = dict(os.environ)
+    variables: Mapping[str, str] = os.environ
     if file:
         try:
             variables = read_variables(file) if os.path.isfile(file) else {}  # noqa: PTH113  # it never raises

@@ -131,12 +131,13 @@ def map_strings(value: Any, change: Callable[[str], str], *, keeps_fields: bool 
     if isinstance(value, str):
         return change(value)
     if isinstance(value, Mapping):
-        return {
-            key if not isinstance(key, str) or (keeps_fields and _is_field(key)) else change(key): (
-                item if key == "kind" and _is_name(item) else map_strings(item, change, keeps_fields=keeps_fields)
-            )
-            for key, item in value.items()
-        }
+        table = {}
+        for key, item in value.items():
+            keeps_key = not isinstance(key, str) or (keeps_fields and _is_field(key))
+            new_key = key if keeps_key else change(key)
+            keeps_item = key == "kind" and _is_name(item)
+            table[new_key] = item if keeps_item else map_strings(item, change, keeps_fields=keeps_fields)
+        return table
     if isinstance(value, list | tuple):
         return [map_strings(item, change, keeps_fields=keeps_fields) for item in value]
     return value

@@ -44,7 +44,8 @@ def _is_of_user(frame: FrameType) -> bool:
 
 def _lines_using_value(frame: FrameType) -> list[int]:
     """Return the current line, and each later `assert` of the function about a variable that this line assigns."""
-    file, line = frame.f_code.co_filename, frame.f_lineno
+    file = frame.f_code.co_filename
+    line = frame.f_lineno
     assigned = _names_in(
         target for each in statements_in(file, ast.Assign) if spans(each, line) for target in each.targets
     )
