@@ -18,8 +18,12 @@ system = sim.system(
         "celery -A app worker -l INFO --without-heartbeat",
         ready="ready.",
         after="redis",
-        # Both are only logged; see the README.
-        tolerate=["AttributeError at kombu/common.py:298", "AttributeError at transport/redis.py:1959"],
+        tolerate=[
+            # Both are only logged; see the README.
+            "AttributeError at kombu/common.py:298",
+            "AttributeError at transport/redis.py:1959",
+            "exit signal 14 of celery",  # `work_and_die` ends its pool process on purpose
+        ],
     ),
     prepare=warm_up,
     test={"faults": False},
