@@ -91,6 +91,7 @@ class PythonGuests:
             self.imports.watch_calls,
             self.imports.next_use,
             self.imports.give_up_import,
+            self.imports.claim_cold_start,
             self.stalls.visit,
             self.stalls.stall,
             self.stalls.visited_lines,

@@ -74,8 +74,8 @@ class TemplateImports:
         """The imports that a template has given up."""
         self._uses: deque[str] = deque()
         """The uses that the template has not fetched yet. C code can make several before the signal handler runs."""
-        self.effects: dict[Process, str] = {}
-        """The first effect of each Python process since its command began."""
+        self.with_effect: set[Process] = set()
+        """The Python processes that have had an effect since their command began."""
         self.cold_starts: set[Process] = set()
         """The copies that start again, and must not become copies a second time."""
 
@@ -94,22 +94,22 @@ class TemplateImports:
             signals.send(thread, CALL_GUEST, to_process=False)
 
     def note_effect(self, thread: Thread) -> None:
-        """Remember the current call of a process that has had no effect yet, if it is one."""
+        """Remember a process if its current call is an effect."""
         name = thread.call_name
         only_reads = name in _OPEN_FLAGS and not thread.arguments[_OPEN_FLAGS[name]] & WRITE_FLAGS
         if not (only_reads or name in _WITHOUT_EFFECT):
-            self.effects[thread.process] = name
+            self.with_effect.add(thread.process)
 
-    def next_use(self, thread: Thread) -> str:
-        """Request: return a use of the machine that the caller must give up for, or an empty string.
+    def next_use(self, _thread: Thread) -> str:
+        """Request: return the oldest use of the machine that a template was signalled for, or an empty string."""
+        return self._uses.popleft() if self._uses else ""
 
-        A template takes the oldest use that was signalled. A copy asks for its first effect, and without one starts again.
-        """
-        if not thread.process.is_warm:
-            return self._uses.popleft() if self._uses else ""
-        if thread.process not in self.effects:
-            self.cold_starts.add(thread.process)
-        return self.effects.get(thread.process, "")
+    def claim_cold_start(self, thread: Thread) -> bool:
+        """Request: return whether a copy may start again, because it has had no effect. It must then do so."""
+        if thread.process in self.with_effect:
+            return False
+        self.cold_starts.add(thread.process)
+        return True
 
     def give_up_import(
         self, _thread: Thread, running: list[str], resource: str, loaded: list[str] | None, path: list[str]

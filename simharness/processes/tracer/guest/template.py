@@ -131,7 +131,7 @@ class _ColdStart:
     def on_stale(self, message: str) -> NoReturn:
         """Start again, or else fail the run, even if the program catches the error and does without the module."""
         start = self._start
-        if not self._is_too_late and not request("next_use"):
+        if not self._is_too_late and request("claim_cold_start"):
             os.chdir(start["working_directory"])
             os.execve(sys.executable if start["is_exec"] else start["program"], start["command"], start["env"])  # noqa: S606  # its own command
         error = StaleImportError(f"{message}, or give the peer `{SHARES_IMPORTS} = false`")
