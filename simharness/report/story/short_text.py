@@ -61,8 +61,24 @@ def clipped(lines: Sequence[str], rows: int) -> list[str]:
     del kept[rows:-rows]  # these can never fit, and the loop below takes quadratic time
     while kept and height(kept) >= rows:  # leave one row for the note
         del kept[(len(kept) - 1) // 2]
-    kept.insert(len(kept) // 2, f"    ... {len(lines) - len(kept)} more lines")
-    return kept
+    head, tail = kept[: len(kept) // 2], kept[len(kept) // 2 :]
+    dropped = lines[len(head) : len(lines) - len(tail)]
+    note = f"    ... {len(dropped)} more lines"
+    if tail and (title := _title_of(tail[0], dropped)):
+        note += f"; {title.strip()}"  # otherwise the lines after the gap seem to belong to the title before it
+    return [*head, cut(note, COLUMNS), *tail]
+
+
+def _title_of(line: str, earlier: Sequence[str]) -> str:
+    """Return the nearest earlier line with less indentation if it ends with a colon, or else an empty string."""
+    for other in reversed(earlier):
+        if other.strip() and _indentation(other) < _indentation(line):
+            return other if other.endswith(":") else ""
+    return ""
+
+
+def _indentation(line: str) -> int:
+    return len(line) - len(line.lstrip())
 
 
 def short_tracebacks(lines: Sequence[str], rows: int) -> list[str]:

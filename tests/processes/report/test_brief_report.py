@@ -12,7 +12,7 @@ from simharness.report.html.run_page import history_of
 from simharness.report.report_text import ROWS, brief_report
 from simharness.report.story.failure_history import History, HistoryRow, Section
 from simharness.report.story.run_report import record_run
-from simharness.report.story.short_text import height, without_library_frames
+from simharness.report.story.short_text import clipped, height, without_library_frames
 from simharness.search.failures import Discovery, Failure
 from simharness.search.options import Options
 from simharness.search.session_options import Session
@@ -79,6 +79,12 @@ def test_a_traceback_keeps_the_frames_of_the_user():
         "  ... 21 library frames, the last at json/decoder.py:3, via hypothesis/core.py:3",
         "KeyError",
     ]
+
+
+def test_a_gap_names_the_title_of_the_lines_after_it():
+    lines = ["  waiting in a:", "    a1", "    a2", "  waiting in b:", "    b1", "    b2"]
+    assert clipped(lines, 5) == [*lines[:2], "    ... 2 more lines; waiting in b:", *lines[4:]]
+    assert clipped(lines[:1] + lines[1:3] * 3, 5)[2] == "    ... 3 more lines"
 
 
 def test_stalls_of_microseconds_are_one_line_and_hide_no_long_one():
