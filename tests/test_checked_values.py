@@ -147,6 +147,8 @@ class Transfers(sim.workloads.Register):
         (lambda: sim.workloads.Queue(in_order="no"), r"Queue\(in_order\)"),
         (lambda: sim.workloads.Call("read", "key"), r"Call\(parameters\)"),
         (lambda: membership.Member("swim", settle_ms=99), r"Member\(settle_ms\): .* at least 100, not 99"),
+        (lambda: sim.service("api", executable="False"), r"sim.service\(executable\): must be True or False"),
+        (lambda: sim.system(env_file=3), r"sim.system\(env_file\)"),
         (lambda: Quorum("3"), r"Quorum\(size\)"),
         (lambda: Quorum.of_all(extra="1"), r"Quorum.of_all\(extra\)"),
         (lambda: Evict(peer="a", order="old"), r"Evict\(order\): must be one of 'oldest', 'newest', not 'old'"),

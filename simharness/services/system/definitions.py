@@ -16,14 +16,16 @@ from itertools import product
 from os import PathLike
 from pathlib import PurePath
 from types import FunctionType
-from typing import Any, Final, Literal, get_args
+from typing import Any, Final, Literal
 
 from simharness.processes.net.names import service_of
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.services.shared.service_table import RestartPolicy, replica_ids
 from simharness.services.system.ready_line import ReadyLine
 from simharness.simulator.scenario.scenario import ID_RULE, is_valid_id
+from simharness.support.checked import check_arguments
 from simharness.support.errors import ArgumentError
+from simharness.support.value_types import PositiveInt
 
 CommandLine = str | Sequence[str]
 """A line for a shell, or the words of a command."""
@@ -50,7 +52,6 @@ _COMMAND_NAME: Final = re.compile(r"\w[\w.:-]*", re.ASCII)
 _IDLE_COMMAND: Final = ("sleep", "infinity")
 """The main command of a service that has only `commands`. It keeps the machine up until the stop signal."""
 _PORTS: Final = range(1, 65_536)
-_RESTART_POLICIES: Final = get_args(RestartPolicy)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -232,7 +233,7 @@ def service(
     ready: Ready = None,
     after: str | Sequence[str] = (),
     ports: Sequence[int] = (),
-    replicas: int = 1,
+    replicas: PositiveInt = 1,
     env: Env | None = None,
     env_file: str | PathLike[str] | None = None,
     setup: str | Sequence[CommandLine] = (),
@@ -241,7 +242,7 @@ def service(
     faults: bool = True,
     file_faults: bool = True,
     private_sqlite: str | Sequence[str] = (),
-    ready_seconds: int = 30,
+    ready_seconds: PositiveInt = 30,
     executable: bool = False,
     install: str = "",
     **settings: Any,
@@ -285,18 +286,26 @@ def service(
         ...     env={"DATABASE_URL": "postgresql://db/postgres"},
         ... )
     """
+    __tracebackhide__ = True
+    # Not `@checked`, which would trust the presets, although they pass on the user's values.
+    plain_arguments = {
+        "replicas": replicas,
+        "env_file": env_file,
+        "restart": restart,
+        "file_faults": file_faults,
+        "ready_seconds": ready_seconds,
+        "executable": executable,
+        "install": install,
+    }
+    check_arguments("sim.service", service, plain_arguments.items())
     _require(_is_valid_ready(ready), "ready", "a port, a string in the output, or a plain function of the host name")
-    _require(type(replicas) is int and replicas > 0, "replicas", "an integer of at least 1")
     are_ports = isinstance(ports, list | tuple) and all(_is_port(port) for port in ports)
     _require(are_ports, "ports", "a list of port numbers, such as [5432]")
-    _require(type(ready_seconds) is int and ready_seconds > 0, "ready_seconds", "an integer of at least 1")
-    _require(restart in _RESTART_POLICIES, "restart", f"one of {', '.join(_RESTART_POLICIES)}")
     is_valid_grace = stop_grace_seconds is None or (
         type(stop_grace_seconds) is int and 0 < stop_grace_seconds <= _MAX_GRACE_SECONDS
     )
     _require(is_valid_grace, "stop_grace_seconds", f"an integer from 1 to {_MAX_GRACE_SECONDS}, or None")
     _require(isinstance(faults, bool), "faults", "True or False; `world.faults` chooses the kinds")
-    _require(isinstance(file_faults, bool), "file_faults", "True or False")
     private_files = as_tuple(private_sqlite, "private_sqlite")
     are_paths = all(isinstance(pattern, str) and PurePath(pattern).parts for pattern in private_files)
     _require(are_paths, "private_sqlite", 'a list of paths or patterns, such as ["cache.db"]')
@@ -364,7 +373,7 @@ def system(
     env_file: str | PathLike[str] | None = None,
     prepare: Callable[[Any], object] | None = None,
     shared_starts: bool = True,
-    timeout_seconds: int = 180,
+    timeout_seconds: PositiveInt = 180,
     test: Mapping[str, Any] | None = None,
     **services: Service,
 ) -> ServiceSystem:
@@ -401,15 +410,14 @@ def system(
         ...     world.retry(urlopen, "http://api:8000")
         >>> web = sim.system(api=sim.service("python -m http.server 8000"), prepare=load_the_application)
     """
+    __tracebackhide__ = True
     test_peer = _test_peer(test or {})
     is_function = callable(prepare) and not (isgeneratorfunction(prepare) or isasyncgenfunction(prepare))
     _require(prepare is None or is_function, "prepare", "a function of the world, without `yield`", "sim.system")
     is_path = isinstance(directory, str | PathLike) and directory != ""
     _require(directory is None or is_path, "directory", 'a path, such as "."', "sim.system")
-    _require(type(shared_starts) is bool, "shared_starts", "True or False", "sim.system")
-    _require(
-        type(timeout_seconds) is int and timeout_seconds > 0, "timeout_seconds", "a positive integer", "sim.system"
-    )
+    plain_arguments = {"env_file": env_file, "shared_starts": shared_starts, "timeout_seconds": timeout_seconds}
+    check_arguments("sim.system", system, plain_arguments.items())
     for name, value in services.items():
         wanted = "the result of `sim.service(...)` or of a preset"
         if name in (*_SETTINGS, *signature(service).parameters):
