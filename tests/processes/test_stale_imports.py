@@ -1,6 +1,7 @@
 """A peer's imports see what its program has changed before them, as on Linux, or else the run fails."""
 
 import shutil
+import subprocess
 import sys
 from collections.abc import Iterator
 from importlib.metadata import version
@@ -58,6 +59,25 @@ LIBRARIES = {
     "mode_user.py": "from modes import mode\nMODE = mode()",
     "searcher.py": "from importlib.machinery import PathFinder\nFIND = PathFinder.find_spec",
     "holder.py": "from options import OPTIONS\ndef strict(): return OPTIONS['db']['strict']",
+    "clients.py": (
+        "import functools, modes\nTIMEOUT = 1\n"
+        "class Client:\n    def __init__(self): self.timeout = TIMEOUT\n"
+        "class Pool:\n    @classmethod\n    def mode(cls): return modes.mode()\n"
+        "@functools.singledispatch\ndef limit(_): return TIMEOUT\n"
+        "class Config:\n    def __init__(self): self._values, self._level = {'a': 1}, 1\n"
+        "    def get(self, key): return self._values[key]\n"
+        "    def __getitem__(self, key): return self._values[key]\n"
+        "    @property\n    def level(self): return self._level\n"
+        "config = Config()"
+    ),
+    "built.py": "from clients import Client\nSEEN = Client().timeout",
+    "derived.py": "import clients\nclass Mine(clients.Client): pass\nSEEN = Mine().timeout",
+    "by_class.py": "from clients import Pool\nSEEN = Pool.mode()",
+    "by_wrapper.py": "from clients import limit\nSEEN = limit(0)",
+    "by_method.py": "from clients import config\nSEEN = config.get('a')",
+    "by_item.py": "from clients import config\nSEEN = config['a']",
+    "by_property.py": "from clients import config\nSEEN = config.level",
+    "talker.py": "import logging\nlog = logging.getLogger('app.talker')\nlog.setLevel(40)",
     "deprecated.py": "import warnings\nwarnings.warn('old', stacklevel=2)",
 }
 PRELOAD = [
@@ -65,7 +85,8 @@ PRELOAD = [
     *("package.part", "package.sibling", "lazy_user", "second_lazy_user", "native"),
     *("paylib", "sleeper", "namesake", "patcher"),
     *("zone", "epoch", "utc", "verbose", "root_level", "strict", "tuned", "registrant", "holder", "caller"),
-    *("mode_user", "searcher"),
+    *("mode_user", "searcher", "talker"),
+    *("built", "derived", "by_class", "by_wrapper", "by_method", "by_item", "by_property"),
 ]
 SET = "os.environ.update(LEVEL='new')\n"
 PAY = "os.environ.update(PAY_MODE='unsafe')\n"
@@ -74,6 +95,9 @@ ZONE = "import time; os.environ['TZ'] = 'EST5'; time.tzset()\n"
 DEBUG = "import logging; logging.basicConfig(level=logging.DEBUG)\n"
 STRICT = "import options; options.OPTIONS['db']['strict'] = True\n"
 IS_SHARED = "print('paylib' in sys.modules)"
+TIMEOUT = "import clients; clients.TIMEOUT = 2\n"
+VALUE = "import clients; clients.config._values['a'] = 2\n"
+CONFIGURE = "import logging.config; logging.config.dictConfig({{'version': 1, 'loggers': {}}})\n"
 FINDER = """
 class Finder:
     def find_spec(name, path, target=None):
@@ -101,6 +125,25 @@ CASES = {
     "called_function": (f"{STRICT}import caller; print(caller.STRICT)", "True"),
     "cache": (f"import options; options.get('b'); import registrant; {IS_SHARED}", "True"),
     "private_setting": ("import modes; modes.configure(2); import mode_user; print(mode_user.MODE)", "2"),
+    "constructor": (f"{TIMEOUT}import built; print(built.SEEN)", "2"),
+    "inherited_constructor": (f"{TIMEOUT}import derived; print(derived.SEEN)", "2"),
+    "patched_constructor": (
+        "import clients; clients.Client.__init__ = lambda self: setattr(self, 'timeout', 2); import built; print(built.SEEN)",
+        "2",
+    ),
+    "class_method": ("import modes; modes.configure(2); import by_class; print(by_class.SEEN)", "2"),
+    "decorated_function": (f"{TIMEOUT}import by_wrapper; print(by_wrapper.SEEN)", "2"),
+    "method": (f"{VALUE}import by_method; print(by_method.SEEN)", "2"),
+    "item": (f"{VALUE}import by_item; print(by_item.SEEN)", "2"),
+    "property": ("import clients; clients.config._level = 2; import by_property; print(by_property.SEEN)", "2"),
+    "unused_by_object": (f"{TIMEOUT}import by_method, by_property; {IS_SHARED}", "True"),
+    "later_logger": (f"{CONFIGURE.format({})}import talker; print(talker.log.disabled)", "False"),
+    "later_child_logger": (f"{CONFIGURE.format({'app': {}})}import talker; print(talker.log.level)", "40"),
+    "earlier_logger": (f"import talker\n{CONFIGURE.format({})}import talker; print(talker.log.disabled)", "True"),
+    "named_logger": (
+        f"import logging; logging.getLogger('app.talker')\n{CONFIGURE.format({})}import talker; print(talker.log.disabled)",
+        "True",
+    ),
     "hook_of_simulator": (f"import searcher; {IS_SHARED}", "True"),
     "set": ("import options; options.TAGS.add(1); import tuned; print(tuned.SEEN[1])", "1"),
     "list": ("import options; options.HOOKS[:] = 1, 2; import tuned; print(tuned.SEEN[0])", "2"),
@@ -148,8 +191,8 @@ SETTINGS = {"preload": PRELOAD, "env": {"MODE": "test"}}
 
 
 @pytest.fixture(scope="module", autouse=True)
-def project(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """A working directory with a program, and a directory of installed libraries."""
+def project(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+    """A working directory with a program. Yields a directory of installed libraries."""
     directory = tmp_path_factory.mktemp("project")
     directory.joinpath("app").mkdir()
     directory.joinpath("app/node.py").write_text(NODE)
@@ -161,7 +204,7 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(directory)
         patch.setattr(sys, "path", [str(packages), *sys.path])
-        yield
+        yield packages
 
 
 @pytest.mark.parametrize("case", CASES)
@@ -170,6 +213,16 @@ def test_a_program_imports_as_on_linux(case: str) -> None:
     ran = running.run("app.node:main", args=[code], **SETTINGS)
     assert ran.failures() == []
     assert ran.printed() == [expected]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "case", [case for case, (code, _) in CASES.items() if "shared" not in code and IS_SHARED not in code]
+)
+def test_plain_python_prints_the_same(case: str, project: Path) -> None:
+    code, expected = CASES[case]
+    env = {**SETTINGS["env"], "PYTHONPATH": str(project)}
+    assert subprocess.check_output([sys.executable, "app/node.py", code], env=env, text=True) == f"{expected}\n"
 
 
 @pytest.mark.slow

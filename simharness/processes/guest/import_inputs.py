@@ -8,17 +8,19 @@ The template collects these *inputs* after its last import, so changes by its ow
 It goes by the names in the code (`code_names.py`), and a peer compares the values (`stale_imports.py`).
 
 The functions that the code names are followed too. They use caches and registries, which every program
-changes. So only *settings* count there: public globals and attributes, and the scalars in private globals and dictionaries.
+changes. So only *settings* count there: public globals and attributes, and the scalars in private names and dictionaries.
+For a class or an object that the top-level code names, this includes its constructor, and what its methods read from `self`.
 
 Nothing here may run the code of a library. So values are compared by identity, and classified by their type.
 """
 
 import sys
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import cached_property, partial
 from operator import is_
-from types import FunctionType, GetSetDescriptorType, MemberDescriptorType, ModuleType
+from types import FunctionType, GetSetDescriptorType, MemberDescriptorType, MethodType, ModuleType
 from typing import Any, Final, NamedTuple
 
 from simharness.processes.guest.code_names import CodeNames
@@ -27,6 +29,15 @@ from simharness.processes.guest.import_hook import namespace_of
 _SCALAR_IDS: Final = frozenset(map(id, (str, bytes, int, float, bool, type(None))))
 _NO_ATTRIBUTES: Final[Mapping[str, Any]] = {}
 _CONTAINERS: Final = (dict, list, set, deque, tuple)
+_WRAPPERS: Final = {
+    **dict.fromkeys(map(id, (MethodType, classmethod, staticmethod)), "__func__"),
+    **dict.fromkeys(map(id, (partial, cached_property)), "func"),
+    id(property): "fget",
+}
+"""The attribute in which each type keeps its function. A decorator's wrapper has `__wrapped__`."""
+_CLASS_HOOKS: Final = ("__new__", "__init__", "__post_init__", "__init_subclass__")
+_INSTANCE_HOOKS: Final = ("__call__", "__getattr__", "__getitem__")
+"""These methods run although the code does not name them."""
 _MAX_DEPTH: Final = 4
 """How many attributes, entries and calls we follow from a module's global."""
 _MAX_FOLLOWED_ENTRIES: Final = 200
@@ -94,8 +105,8 @@ class InputFinder:
                 self._add_global(namespace, name)
             self._add_module(namespace, names, 0)
         for name in names.variables:
-            if type(own.get(name)) is FunctionType:
-                self._add_function(own[name], 0)
+            if type(own.get(name)) is FunctionType or _is_class_of(own.get(name), module):
+                self._add_object(own[name], f"{module}.{name}", names, 0)
         return self._inputs
 
     def _add_module(self, namespace: Mapping[str, Any], names: CodeNames, depth: int) -> None:
@@ -104,15 +115,18 @@ class InputFinder:
                 self._add_used_global(namespace, name, names, depth)
 
     def _add_function(self, function: FunctionType, depth: int) -> None:
-        namespace = function.__globals__
-        if is_standard(str(namespace.get("__name__"))) or not self._is_first_visit(id(function)):
-            return
+        if self._is_first_visit(id(function)):
+            namespace = function.__globals__
+            names = self._names_in(function)
+            for name in filter(namespace.__contains__, names.variables):
+                self._add_used_global(namespace, name, names, depth + 1)
+
+    def _names_in(self, function: FunctionType) -> CodeNames:
         key = ("names", id(function.__code__))
         if key not in self._shared:
             self._shared[key] = CodeNames(function.__code__)
-        names = self._shared[key]
-        for name in filter(namespace.__contains__, names.variables):
-            self._add_used_global(namespace, name, names, depth + 1)
+        names: CodeNames = self._shared[key]
+        return names
 
     def _add_used_global(self, namespace: Mapping[str, Any], name: str, names: CodeNames, depth: int) -> None:
         self._add_global(namespace, name)
@@ -124,8 +138,7 @@ class InputFinder:
         """Add a global if it is code or a library's setting. A module rebinds its other globals itself."""
         module = str(namespace.get("__name__"))
         value = namespace[name]
-        is_plain = _is_scalar(value) and value is not None  # a private None is usually computed on first use
-        is_setting = is_plain if name.startswith("_") else type(value) is not ModuleType
+        is_setting = _is_plain(value) if name.startswith("_") else type(value) is not ModuleType
         if not name.startswith("__") and (callable(value) or (is_setting and not is_standard(module))):
             self._add_binding(namespace, namespace, name, f"{module}.{name}")
 
@@ -133,11 +146,13 @@ class InputFinder:
         """Add the inputs inside a value, for code that has these names."""
         if _is_scalar(value) or depth > _MAX_DEPTH or value is sys.modules or value is sys.path:
             return
-        if type(value) is FunctionType:
-            self._add_function(value, depth)
-        elif issubclass(type(value), ModuleType):
+        if not self._is_first_visit("object", id(value), id(names)):
+            return
+        for function in _functions_in(value):
+            self._add_function(function, depth)
+        if issubclass(type(value), ModuleType):
             self._add_module(_instance_attributes(value), names, depth + 1)
-        elif self._is_first_visit(id(value), id(names)):
+        elif type(value) is not FunctionType:
             if issubclass(type(value), _CONTAINERS):
                 self._add_contents(value, label, names, depth)
             self._add_attributes(value, label, names, depth)
@@ -165,13 +180,19 @@ class InputFinder:
         owners = [(base, _attributes_of(base)) for base in bases if not _flags_of(base) & _IMMUTABLE_TYPE]
         if not is_class and (attributes := _instance_attributes(value)) is not _NO_ATTRIBUTES:
             owners.insert(0, (value, attributes))
-        ignored_prefix = "__" if names is self._top_level else "_"
+        is_direct = names is self._top_level
+        hooks = _CLASS_HOOKS if is_class else _INSTANCE_HOOKS
+        used = (*names.attributes, *hooks) if is_direct else names.attributes
         for owner, namespace in owners:
-            for name in filter(namespace.__contains__, names.attributes):
-                if not name.startswith(ignored_prefix):
+            for name in filter(namespace.__contains__, used):
+                member = namespace[name]
+                is_setting = is_direct or not name.startswith("_") or _is_plain(member)
+                if callable(member) or (is_setting and not name.startswith("__")):
                     self._add_binding(owner, namespace, name, f"{label}.{name}")
                     self._add_binding(*owners[0], name, f"{label}.{name}")
-                self._add_object(namespace[name], f"{label}.{name}", names, depth + 1)
+                self._add_object(member, f"{label}.{name}", names, depth + 1)
+                for method in _functions_in(member) if is_direct else ():  # it uses the same object, as `self`
+                    self._add_object(value, label, self._names_in(method), depth + 1)
 
     def _add_binding(self, owner: object, namespace: Mapping[str, Any], name: str, label: str) -> None:
         key = ("binding", id(owner), name)
@@ -199,6 +220,26 @@ def is_standard(module: str) -> bool:
 def _is_scalar(value: object) -> bool:
     """Tell whether a value is a number, a string or None."""
     return id(type(value)) in _SCALAR_IDS
+
+
+def _is_plain(value: object) -> bool:
+    """Tell whether the value of a private name looks like a setting. None is usually replaced on first use."""
+    return _is_scalar(value) and value is not None
+
+
+def _is_class_of(value: object, module: str) -> bool:
+    return issubclass(type(value), type) and _attributes_of(value).get("__module__") == module
+
+
+def _functions_in(value: Any) -> Iterator[FunctionType]:
+    """Yield the library functions that run when a value is called, or is read as a property."""
+    for _ in range(_MAX_DEPTH):
+        if type(value) is FunctionType and not is_standard(str(value.__globals__.get("__name__"))):
+            yield value
+        if attribute := _WRAPPERS.get(id(type(value))):
+            value = getattr(value, attribute)
+        elif (value := _instance_attributes(value).get("__wrapped__")) is None:
+            return
 
 
 def _entries_of(container: Any) -> tuple[object, ...]:

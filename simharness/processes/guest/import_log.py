@@ -16,6 +16,7 @@ A *lazy attribute* is one that a package imports on first use, in its `__getattr
 it as a submodule whose only action is that import.
 """
 
+import logging
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
@@ -103,6 +104,8 @@ class ImportLog:
         self._library_loads: LibraryLoads | None = None
         self.actions: dict[str, list[Action]] = {}
         """The actions of each module and lazy attribute, by its dotted name."""
+        self.loggers: dict[str, list[logging.Logger]] = {}
+        """The loggers that the import of each module has created."""
         self._loading: list[str] = []
         """The modules that are being imported, outermost first."""
         self._lazy_imports: list[_LazyImport] = []
@@ -153,6 +156,11 @@ class ImportLog:
                 helpers.append(module)
             frame = frame.f_back
         self.add(Read(variable, value, tuple(helpers)))
+
+    def add_logger(self, logger: logging.Logger) -> None:
+        """Record that the innermost module that is being imported, if there is one, has created a logger."""
+        if self._loading:
+            self.loggers.setdefault(self._loading[-1], []).append(logger)
 
     def add_time_zone_read(self) -> None:
         """Record that the running code uses the local time zone."""

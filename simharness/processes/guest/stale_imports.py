@@ -32,6 +32,7 @@ from simharness.processes.guest.hooks import before
 from simharness.processes.guest.import_hook import namespace_of
 from simharness.processes.guest.import_inputs import Binding, is_same
 from simharness.processes.guest.import_log import TIME_ZONE, Action, Import, ImportLog, Load, Query, Read, Write
+from simharness.processes.guest.pending_loggers import PendingLoggers
 from simharness.processes.guest.search_changes import SearchChanges
 
 _EXEMPT_PACKAGES: Final = ("simharness.", "unittest.mock.", "mock.", "freezegun.")
@@ -67,6 +68,7 @@ class PendingImports:
             if (queries := [action for action in actions if isinstance(action, Query)])
         }
         self._search = SearchChanges(log.actions)
+        self._loggers = PendingLoggers(log.loggers)
         self._on_stale: Callable[[str], NoReturn] | None = None
         """None until `start`. Only the simulator's own imports come earlier."""
         self._c_variables: dict[str, str | None] = {}
@@ -96,6 +98,7 @@ class PendingImports:
     def start(self, on_stale: Callable[[str], NoReturn]) -> None:
         """Begin to check. `on_stale` gets a message for the user, and ends the process or raises an error."""
         self._on_stale = on_stale
+        self._loggers.start()
         before(os, "putenv", self._before_change)
         before(os, "unsetenv", self._before_change)
 
@@ -114,6 +117,7 @@ class PendingImports:
         set_variables((action.variable, action.value) for _, action in actions if isinstance(action, Write))
         self._is_accepting = False
         for name in reached:
+            self._loggers.accept(name)
             if name in self._hidden:
                 package, _, attribute = name.rpartition(".")
                 namespace_of(package).setdefault(attribute, self._hidden.pop(name))
