@@ -119,6 +119,17 @@ def test_packages_are_installed_as_root_or_through_sudo(
     assert (done.returncode, "chromium" in done.stdout + done.stderr) == (0 if callers else 1, True)
 
 
+@pytest.mark.parametrize(
+    ("functions", "code", "output"),
+    [("good good", 0, "ok\nok\n"), ("bad good", 1, "begun\nok\n"), ("good bad", 1, "ok\nbegun\n")],
+)
+def test_two_commands_that_run_together_must_both_pass(functions: str, code: int, output: str) -> None:
+    definitions = "good() { echo ok; }; bad() { echo begun; false; echo ended; }"
+    script = f"set -euo pipefail; . .ci/environment; {definitions}; together {functions}"
+    done = subprocess.run(["bash", "-c", script], cwd=ROOT, check=False, capture_output=True, text=True)
+    assert (done.returncode, done.stdout) == (code, output)
+
+
 def play_all_jobs(root: Path, script: str) -> Played:
     """Play a whole lane, and check that each command parses and each test path exists."""
     lane = Played(root, script)
