@@ -31,6 +31,7 @@ _FINISHED = [
         "processes/test_debugger.py",
         "search/test_known_failures.py",
         "live",
+        "scenario_library",
         "simulator/network",
         "search/shrink",
         "search/determinism",
@@ -38,6 +39,7 @@ _FINISHED = [
         "systems/supervisor",
         "systems/swim",
         "systems/training",
+        "test_benchmarks.py",
     )
 ]
 """The tests of parts that rarely change. Each change runs their fast tests, and the slow ones run at night."""
