@@ -68,10 +68,13 @@ LIBRARIES = {
         "    def get(self, key): return self._values[key]\n"
         "    def __getitem__(self, key): return self._values[key]\n"
         "    @property\n    def level(self): return self._level\n"
-        "config = Config()"
+        "config = Config()\n"
+        "class Field:\n    count = _base = 0\n"
+        "    def __init__(self): Field.count += 1; self.id = Field._base + Field.count"
     ),
     "built.py": "from clients import Client\nSEEN = Client().timeout",
     "derived.py": "import clients\nclass Mine(clients.Client): pass\nSEEN = Mine().timeout",
+    "numbered.py": "from clients import Field\nFIELD = Field()",
     "by_class.py": "from clients import Pool\nSEEN = Pool.mode()",
     "by_wrapper.py": "from clients import limit\nSEEN = limit(0)",
     "by_method.py": "from clients import config\nSEEN = config.get('a')",
@@ -86,7 +89,7 @@ PRELOAD = [
     *("paylib", "sleeper", "namesake", "patcher"),
     *("zone", "epoch", "utc", "verbose", "root_level", "strict", "tuned", "registrant", "holder", "caller"),
     *("mode_user", "searcher", "talker"),
-    *("built", "derived", "by_class", "by_wrapper", "by_method", "by_item", "by_property"),
+    *("built", "numbered", "derived", "by_class", "by_wrapper", "by_method", "by_item", "by_property"),
 ]
 SET = "os.environ.update(LEVEL='new')\n"
 PAY = "os.environ.update(PAY_MODE='unsafe')\n"
@@ -137,6 +140,7 @@ CASES = {
     "item": (f"{VALUE}import by_item; print(by_item.SEEN)", "2"),
     "property": ("import clients; clients.config._level = 2; import by_property; print(by_property.SEEN)", "2"),
     "unused_by_object": (f"{TIMEOUT}import by_method, by_property; {IS_SHARED}", "True"),
+    "counter": (f"from clients import Field; Field(); Field._base = 9; import numbered; {IS_SHARED}", "True"),
     "later_logger": (f"{CONFIGURE.format({})}import talker; print(talker.log.disabled)", "False"),
     "later_child_logger": (f"{CONFIGURE.format({'app': {}})}import talker; print(talker.log.level)", "40"),
     "earlier_logger": (f"import talker\n{CONFIGURE.format({})}import talker; print(talker.log.disabled)", "True"),

@@ -18,6 +18,7 @@ _FLAG_BITS: Final = {
     "LOAD_GLOBAL": 1,
     "LOAD_METHOD": 0,
     "LOAD_NAME": 0,
+    "STORE_ATTR": 0,
     "STORE_GLOBAL": 0,
     "STORE_NAME": 0,
 }
@@ -30,6 +31,7 @@ class CodeNames:
 
     def __init__(self, code: CodeType) -> None:
         self.attributes: dict[str, None] = {}
+        self.assigned_attributes: dict[str, None] = {}
         self.variables: dict[str, None] = {}
         self.imported: dict[str, None] = {}
         """The names after `from ... import`."""
@@ -41,6 +43,8 @@ class CodeNames:
                 self.attributes[name] = None
             elif instruction in ("LOAD_NAME", "LOAD_GLOBAL"):
                 self.variables[name] = None
+            elif instruction == "STORE_ATTR":
+                self.assigned_attributes[name] = None
             elif instruction == "IMPORT_FROM":
                 self.imported[name] = None
             elif previous[0] == "IMPORT_FROM":

@@ -186,7 +186,7 @@ class InputFinder:
         for owner, namespace in owners:
             for name in filter(namespace.__contains__, used):
                 member = namespace[name]
-                is_setting = is_direct or not name.startswith("_") or _is_plain(member)
+                is_setting = is_direct or _is_setting(owner, name, member, names)
                 if callable(member) or (is_setting and not name.startswith("__")):
                     self._add_binding(owner, namespace, name, f"{label}.{name}")
                     self._add_binding(*owners[0], name, f"{label}.{name}")
@@ -225,6 +225,13 @@ def _is_scalar(value: object) -> bool:
 def _is_plain(value: object) -> bool:
     """Tell whether the value of a private name looks like a setting. None is usually replaced on first use."""
     return _is_scalar(value) and value is not None
+
+
+def _is_setting(owner: object, name: str, value: object, names: CodeNames) -> bool:
+    """Tell whether an attribute is a setting for a function with these names, and not a counter or a class's own state."""
+    if type(value) is int and name in names.assigned_attributes:
+        return False
+    return not name.startswith("_") or (_is_plain(value) and not issubclass(type(owner), type))
 
 
 def _is_class_of(value: object, module: str) -> bool:
