@@ -75,6 +75,10 @@ LIBRARIES = {
     "built.py": "from clients import Client\nSEEN = Client().timeout",
     "derived.py": "import clients\nclass Mine(clients.Client): pass\nSEEN = Mine().timeout",
     "numbered.py": "from clients import Field\nFIELD = Field()",
+    "clamped.py": (
+        "from options import settings\ndef clamp(): settings.retries = max(settings.retries, 1); return settings.retries\n"
+        "SEEN = clamp()"
+    ),
     "by_class.py": "from clients import Pool\nSEEN = Pool.mode()",
     "by_wrapper.py": "from clients import limit\nSEEN = limit(0)",
     "by_method.py": "from clients import config\nSEEN = config.get('a')",
@@ -89,7 +93,7 @@ PRELOAD = [
     *("paylib", "sleeper", "namesake", "patcher"),
     *("zone", "epoch", "utc", "verbose", "root_level", "strict", "tuned", "registrant", "holder", "caller"),
     *("mode_user", "searcher", "talker"),
-    *("built", "numbered", "derived", "by_class", "by_wrapper", "by_method", "by_item", "by_property"),
+    *("built", "clamped", "numbered", "derived", "by_class", "by_wrapper", "by_method", "by_item", "by_property"),
 ]
 SET = "os.environ.update(LEVEL='new')\n"
 PAY = "os.environ.update(PAY_MODE='unsafe')\n"
@@ -141,6 +145,7 @@ CASES = {
     "property": ("import clients; clients.config._level = 2; import by_property; print(by_property.SEEN)", "2"),
     "unused_by_object": (f"{TIMEOUT}import by_method, by_property; {IS_SHARED}", "True"),
     "counter": (f"from clients import Field; Field(); Field._base = 9; import numbered; {IS_SHARED}", "True"),
+    "assigned_setting": ("import options; options.settings.retries = 2; import clamped; print(clamped.SEEN)", "2"),
     "later_logger": (f"{CONFIGURE.format({})}import talker; print(talker.log.disabled)", "False"),
     "later_child_logger": (f"{CONFIGURE.format({'app': {}})}import talker; print(talker.log.level)", "40"),
     "earlier_logger": (f"import talker\n{CONFIGURE.format({})}import talker; print(talker.log.disabled)", "True"),

@@ -8,8 +8,9 @@ The template collects these *inputs* after its last import, so changes by its ow
 It goes by the names in the code (`code_names.py`), and a peer compares the values (`stale_imports.py`).
 
 The functions that the code names are followed too. They use caches and registries, which every program
-changes. So only *settings* count there: public globals and attributes, and the scalars in private names and dictionaries.
-For a class or an object that the top-level code names, this includes its constructor, and what its methods read from `self`.
+changes. So only *settings* count there: public globals and attributes, and the scalars in private globals, instances and
+dictionaries. If the top-level code names a class or an object, we also follow its constructor,
+and what its methods read from `self`.
 
 Nothing here may run the code of a library. So values are compared by identity, and classified by their type.
 """
@@ -229,9 +230,11 @@ def _is_plain(value: object) -> bool:
 
 def _is_setting(owner: object, name: str, value: object, names: CodeNames) -> bool:
     """Tell whether an attribute is a setting for a function with these names, and not a counter or a class's own state."""
-    if type(value) is int and name in names.assigned_attributes:
-        return False
-    return not name.startswith("_") or (_is_plain(value) and not issubclass(type(owner), type))
+    is_public = not name.startswith("_")
+    is_counter = type(value) is int and name in names.assigned_attributes
+    if issubclass(type(owner), type):
+        return is_public and not is_counter
+    return is_public or (_is_plain(value) and not is_counter)
 
 
 def _is_class_of(value: object, module: str) -> bool:
