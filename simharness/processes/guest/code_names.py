@@ -51,7 +51,7 @@ class CodeNames:
                 aliases.append((previous[1], name))
             previous = (instruction, name)
         self.used = self.attributes | {name: None for name, alias in aliases if alias in self.variables}
-        """What it may use of other modules. A name that is imported only for the module's functions is not used."""
+        """The names that it may use in other modules. A name that is imported only for the module's functions is not used."""
         if self.imports_all:
             self.used |= self.variables
 

@@ -61,7 +61,8 @@ def clipped(lines: Sequence[str], rows: int) -> list[str]:
     del kept[rows:-rows]  # these can never fit, and the loop below takes quadratic time
     while kept and height(kept) >= rows:  # leave one row for the note
         del kept[(len(kept) - 1) // 2]
-    head, tail = kept[: len(kept) // 2], kept[len(kept) // 2 :]
+    head = kept[: len(kept) // 2]
+    tail = kept[len(head) :]
     dropped = lines[len(head) : len(lines) - len(tail)]
     note = f"    ... {len(dropped)} more lines"
     if tail and (title := _title_of(tail[0], dropped)):
