@@ -19,7 +19,7 @@ from tests.cli.support import Terminal
 from tests.documents import ROOT
 
 # These are projects of their own, which need other packages.
-collect_ignore = ["benchmarks/cluster_bugs/project", "benchmarks/deployments", "benchmarks/textbook/project"]
+collect_ignore = ["benchmarks/cluster_bugs", "benchmarks/deployments", "benchmarks/textbook/project"]
 
 _EXTRAS = tomllib.loads(ROOT.joinpath("pyproject.toml").read_text("utf-8"))["project"]["optional-dependencies"]
 _LACKS_EXTRA = unmet_requirements(_EXTRAS["test"])
