@@ -72,6 +72,7 @@ def update_for_test(
         seed=table_of(saved).seed,
         latency_ns=table_of(saved).latency_ns,
         arguments=arguments,
+        workload=table_of(saved).workload,
         consistency=accepted.applied_to(trial) if trial and accepted else trial,
     )
 

@@ -4,6 +4,7 @@ import msgspec
 
 from simharness.services.consistency.script import CheckRequest
 from simharness.services.shared.world_requests import (
+    AwaitEndOfWork,
     BeginExample,
     CountSentFaults,
     EndFault,
@@ -25,6 +26,7 @@ WorldRequest = (
     CheckRequest
     | GetTest
     | BeginExample
+    | AwaitEndOfWork
     | StartPeer
     | GetStatus
     | GetOutput

@@ -467,6 +467,7 @@ class SimulationMachine(RuleBasedStateMachine):
                 getattr(cls, kind) not in (None, _fault_rule(kind)) for kind in cls._fault_rule_names
             ),
             has_own_may=cls.may is not SimulationMachine.may,
+            tried_kinds=self._judge.turns.begin_example() if isinstance(self._judge, Judge) else None,
         )
         self._example = example = MachineExample(self, setup, self._steps, draws)
         self._last_ns = example.last_ns

@@ -13,7 +13,7 @@ example, and shrinks and reports it if it failed. What the judge gets depends on
 - An `assume` fails, or the error is not from a step: the example is not judged.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from contextlib import suppress
 from typing import Any, ClassVar, NamedTuple, Protocol
 
@@ -84,6 +84,8 @@ class Setup(NamedTuple):
     """Whether the property overrides a built-in fault rule."""
     has_own_may: bool
     """Whether the property overrides `SimulationMachine.may`."""
+    tried_kinds: Container[str] | None
+    """As in `Policy.draw`."""
 
 
 class MachineExample:
@@ -107,7 +109,7 @@ class MachineExample:
         if is_limited and allowed.leader is not None:
             rule = "has no effect in a property with its own `may` or its own fault rules. Remove one of them"
             raise ArgumentError("sim.faults(leader)", rule)
-        self._policy = Policy.draw(draws, allowed, self.base, may_skip_rules=not is_limited)
+        self._policy = Policy.draw(draws, allowed, self.base, setup.tried_kinds, may_skip_rules=not is_limited)
         self.timing = self._policy.timing
         self._runs_twice = draws(RUNS_TWICE)
         steps.draw_rules(draws)

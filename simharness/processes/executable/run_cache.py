@@ -48,7 +48,10 @@ The limit is separate so that they cannot evict the far more valuable starts.
 MAX_RECORDS: Final = 8
 MIN_CALLS: Final = 2_000
 """A catch-up with fewer system calls is cheaper than a snapshot and a branch."""
-_MAX_RECORD_BYTES: Final = 64 << 20
+_MAX_START_BYTES: Final = 512 << 20
+"""The limit on the record of a start, in which members may copy whole databases. All runs share that record."""
+_MAX_RECORD_BYTES: Final = 96 << 20
+"""The limit on the record after the latest start or wanted snapshot."""
 _STEP_BYTES: Final = 400
 """The estimated memory of a step, without its packets."""
 _STEPS_BACK: Final = (0, 8, 64, 512)
@@ -188,7 +191,8 @@ class CachedRun(ColdRun):
         self._executed = 0
         """How many of `_steps` the live processes, or the snapshot of a parked run, have executed."""
         self._recorded_bytes = 0
-        """The estimated size of `_steps`. Recording stops beyond `_MAX_RECORD_BYTES`."""
+        """The estimated size of `_steps`. Recording stops beyond `_max_bytes`."""
+        self._max_bytes = _MAX_START_BYTES
         self._is_abandoned = False
 
     @property
@@ -206,12 +210,14 @@ class CachedRun(ColdRun):
             raise DisconnectedError
         if self._has_outgrown_cache:
             if self._take_end_of_start():
-                sent_mib = _MAX_RECORD_BYTES // 2 // 2**20  # `_append` counts each packet twice
+                sent_mib = _MAX_START_BYTES // 2 // 2**20  # `_append` counts each packet twice
                 self._use.not_copied = f"the start sends more than {sent_mib} MiB"
             return self._send(message)
         if self._take_end_of_start():
+            self._max_bytes = self._recorded_bytes + _MAX_RECORD_BYTES
             self._try_snapshot(is_start=True, is_wanted=True)
         if self._use.is_snapshot_wanted:
+            self._max_bytes = self._recorded_bytes + _MAX_RECORD_BYTES
             self._use.is_snapshot_wanted = False
             self._try_snapshot(is_wanted=True)
         if (step := self._follow_records(message)) is not None:
@@ -231,7 +237,7 @@ class CachedRun(ColdRun):
     @property
     def _has_outgrown_cache(self) -> bool:
         """Whether the run is too large to record, and has live processes with nothing to catch up on."""
-        return self._recorded_bytes > _MAX_RECORD_BYTES and self._executed == len(self._steps) and not self._is_parked
+        return self._recorded_bytes > self._max_bytes and self._executed == len(self._steps) and not self._is_parked
 
     def _take_end_of_start(self) -> bool:
         """Return whether the start of the services has ended since the last call."""

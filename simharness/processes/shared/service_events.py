@@ -39,6 +39,8 @@ FAULTS_BEGAN: Final = "FaultsBegan"
 - `ranges`, if the block sets options such as `duration_ms`: a sample of the values of each.
 - `events`, if the block names the events that trigger faults: their kinds, or None for no triggers.
 - `has_leader`, if the block has a function that names the leader.
+- `max_corrupted`, if the block sets it.
+- `workload`, if the clients of a workload run in the block: its `seconds` in nanoseconds, or 0 if the search may choose.
 """
 LEADER_NAMED: Final = "LeaderNamed"
 """The function of a `world.faults` block, or a client's `is_leader`, has named a new `leader`.

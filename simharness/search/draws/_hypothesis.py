@@ -124,6 +124,15 @@ class Draws:
         """Draw one of a few items, with the same choices as `sampled_from`, but without building a strategy."""
         return items[self._data.draw_integer(0, len(items) - 1) if len(items) > 1 else 0]
 
+    def dictate(self, flags: Sequence[bool]) -> list[bool]:
+        """Return the flags, and record them as choices. A replay returns the recorded flags instead.
+
+        An example can thus depend on earlier examples, and still be repeated from its choices alone.
+        """
+        data = self._data
+        is_replay = len(data.nodes) < len(data.prefix or ())
+        return [data.draw_boolean(forced=None if is_replay else flag) for flag in flags]
+
     def shuffled(self, items: Sequence[_T]) -> list[_T]:
         """Draw an order of a few items."""
         remaining = list(items)

@@ -16,20 +16,27 @@ resolved only during the run. For example, this plan has two incidents:
 A *window* is the part of a run in which faults are allowed: an example of a property until its quiet
 phase, or one `world.faults` block. A plan is repeated until its window ends.
 
+The window of a workload is long, and *dense*: its plan draws new kinds every few incidents, and most plans
+have *noise*, a second series of incidents with faults that leave the members running and connected.
+
 In the tuples of choices below, a value is repeated to make it more likely. `python -m tests.benchmarks.plan_hits`
 measures those weights.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import Enum, auto
+from itertools import cycle, islice
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from simharness.search.draws._hypothesis import Draws
 from simharness.search.draws.numbers import POOL, seeds
-from simharness.search.faults.allowed import Faults
+from simharness.search.faults.allowed import Faults, Ints
 from simharness.search.faults.state import FaultState
+from simharness.search.nemesis.minority import Minority
 from simharness.simulator.plugins.fault_classes import ENDS, fault_class
 from simharness.simulator.scenario.faults.disks import DiskCorruption
+from simharness.simulator.scenario.faults.network import Cut
 from simharness.simulator.scenario.faults.peers import PeerPause, PeerStop, Restart
 from simharness.support.units import NS_PER_MS
 
@@ -95,16 +102,24 @@ class Incident(NamedTuple):
     """How many occurrences of the cue it lets pass."""
     steps: tuple[Step, ...]
     """In the order in which they begin."""
+    min_length_ms: int = 0
+    """Replaces the longest duration in the next incident's gap, if it is longer."""
 
 
 class Plan(NamedTuple):
     """The faults of one window."""
 
     background: tuple[Step, ...]
-    """Faults such as stalls, from the start of the window. They lengthen the moments in which the other steps do harm."""
+    """Faults such as stalls, from the start of the window. They lengthen the moments in which the other steps do harm.
+
+    A long outage belongs here too, so that further faults come while it lasts.
+    """
     start_ms: int
     """When the first incident begins to wait for its cue, counted from the start of the window."""
     incidents: tuple[Incident, ...]
+    noise: tuple[Incident, ...] = ()
+    keeps_power_of_majority: bool = False
+    """Whether only a minority may lose unsynced data. Otherwise the bug of a total power cut could hide the others."""
 
 
 class Window(NamedTuple):
@@ -123,14 +138,29 @@ class Window(NamedTuple):
     max_steps: int
     """The limit on the steps of all repetitions of the plan."""
     has_listed_faults: bool
-    """Whether most examples try a list of single faults. No list has background faults, so plans then have more."""
+    """Whether most examples try a list of single faults. No list has background faults, so plans then have more.
+
+    Such a system is no cluster, so its plans also give each kind the same weight.
+    """
+    due_kinds: tuple[str, ...] = ()
+    """The kinds whose turn it is, because the search has tried them least."""
+    failover_ms: int = 0
+    """If the window is dense: how long the system takes to replace its leader. Otherwise 0."""
+    long_outage_ms: int = 0
+    """The duration of an outage in the background, or 0 for none."""
+    corrupted: Minority = Minority({})
+    """Limits the peers whose files are corrupted. The windows of a run share it, because the damage stays."""
+    power_groups: Mapping[str, str] = MappingProxyType({})
+    """As in `Minority`, for the peers that lose unsynced data in a restart."""
 
 
-_KIND_COUNTS: Final = (1, 2, 2, 3)
+MAX_KINDS: Final = 3
+_KIND_COUNTS: Final = (1, 2, 2, MAX_KINDS)
 """Few kinds per example make it likely that two particular faults meet (swarm testing, Groce et al. 2012)."""
 _REBOOTS: Final = (Restart, DiskCorruption)
 """The faults whose duration is the time for which a peer is down."""
 _HALTS: Final = (PeerPause, PeerStop, *_REBOOTS)
+_OUTAGES: Final = (Cut, *_HALTS)
 _FURTHER_INCIDENTS: Final = (0, 5, 5)
 """Some bugs need the same incident many times. The others are found sooner if the incidents differ."""
 _HAS_KIND: Final = (True, True, True, False)
@@ -153,23 +183,109 @@ _DELAYS_MS: Final = (0, 0, 0, 0, 0, 3, 30, 100, 300)
 """Most faults strike while their message is in flight. Longer delays let replies through, or hit work that sends no messages."""
 _CANDIDATES: Final = 3
 """How many durations are drawn in order to choose the most suitable one."""
+_DUE_GAP_PERCENT: Final = 30
+"""The incidents of due kinds follow each other closely, so that they all fit into the window."""
+_SERIES_LENGTH: Final = 6
+"""How many incidents of a dense plan share their kinds."""
+_HAS_FAILOVER: Final = (False, True, True)
+"""Whether an incident of a dense plan follows a change of leader. Most bugs need one, and overlapping faults prevent it."""
+_HITS_SUCCESSOR: Final = (False, True)
+_FAILOVER_PERCENT: Final = 70
+"""About this share of the leader's outage passes until it has a successor."""
+_HAS_NOISE: Final = (True, True, True, False)
+_NOISE_LENGTH_MS: Final = 1_000
+_NOISE_INCIDENTS: Final = 24
 
 
 def draw_plan(draws: Draws, window: Window) -> Plan:
     """Draw the plan of a window, which must allow a fault."""
-    kinds = _draw_kinds(draws, [kind for kind in dict.fromkeys(window.allowed.kinds) if kind not in ENDS])
-    incidents = [_draw_incident(draws, kinds, window.allowed)]
+    allowed_kinds = [kind for kind in dict.fromkeys(window.allowed.kinds) if kind not in ENDS]
+    if window.failover_ms:
+        plan = _draw_dense_plan(draws, allowed_kinds, window)
+    else:
+        incidents = _draw_due_incidents(draws, window)
+        incidents = incidents or _draw_series(draws, _draw_kinds(draws, allowed_kinds, window), window.allowed)
+        # Begin in the first quarter of the work, so that the system has something left to do afterwards.
+        start_ms = window.work_ns // NS_PER_MS * draws.pick(range(POOL)) // (4 * POOL)
+        plan = Plan((), start_ms, tuple(incidents))
+    return plan._replace(
+        background=(*_draw_background(draws, window), *_draw_long_outage(draws, allowed_kinds, window)),
+        keeps_power_of_majority=len(window.power_groups) > 1 and draws.pick((False, True)),
+    )
+
+
+def _draw_due_incidents(draws: Draws, window: Window) -> list[Incident]:
+    """Draw incidents that have each due kind once."""
+    kinds = draws.shuffled(window.due_kinds)
+    groups = [kinds[first : first + MAX_KINDS] for first in range(0, len(kinds), MAX_KINDS)]
+    incidents = [_draw_incident(draws, group, window.allowed) for group in groups]
+    if len(incidents) > 1:
+        return [incident._replace(gap_percent=_DUE_GAP_PERCENT) for incident in incidents]
+    return incidents
+
+
+def _draw_series(draws: Draws, kinds: Sequence[str], allowed: Faults) -> list[Incident]:
+    """Draw one incident with all these kinds, and often further incidents with some of them."""
+    incidents = [_draw_incident(draws, kinds, allowed)]
     for _ in range(draws.pick(_FURTHER_INCIDENTS)):
         some_kinds = [kind for kind in kinds if draws.pick(_HAS_KIND)]
-        incidents.append(_draw_incident(draws, some_kinds or kinds, window.allowed))
-    # Begin in the first quarter of the work, so that the system has something left to do afterwards.
-    start_ms = window.work_ns // NS_PER_MS * draws.pick(range(POOL)) // (4 * POOL)
-    return Plan(_draw_background(draws, window), start_ms, tuple(incidents))
+        incidents.append(_draw_incident(draws, some_kinds or kinds, allowed))
+    return incidents
 
 
-def _draw_kinds(draws: Draws, kinds: Sequence[str]) -> list[str]:
+def _draw_dense_plan(draws: Draws, allowed_kinds: Sequence[str], window: Window) -> Plan:
+    """Draw several series of incidents, and the noise. The due kinds join the first series, or else make the noise."""
+    main_kinds = [kind for kind in allowed_kinds if not _is_noise(kind)] or allowed_kinds
+    due_kinds = [kind for kind in window.due_kinds if kind in main_kinds]
+    noise_kinds = [kind for kind in window.due_kinds if kind not in main_kinds]
+
+    incidents: list[Incident] = []
+    # An incident seldom takes less than half a failover, so these fill the window.
+    while len(incidents) * window.failover_ms * NS_PER_MS < 2 * window.work_ns:
+        kinds = [*dict.fromkeys((*due_kinds, *_draw_kinds(draws, main_kinds, window)))][:MAX_KINDS]
+        due_kinds = []
+        for incident in islice(cycle(_draw_series(draws, kinds, window.allowed)), _SERIES_LENGTH):
+            incidents += _draw_failover(draws, kinds, incident, window) if draws.pick(_HAS_FAILOVER) else [incident]
+    # Even a short fault can start an election, which needs time to end.
+    incidents = [incident._replace(min_length_ms=window.failover_ms) for incident in incidents]
+
+    noise_count = _NOISE_INCIDENTS if draws.pick(_HAS_NOISE) else len(noise_kinds)
+    noise = [
+        _draw_incident(draws, [kind], window.allowed)._replace(min_length_ms=_NOISE_LENGTH_MS)
+        for kind in islice(cycle(noise_kinds), noise_count)
+    ]
+    start_ms = window.failover_ms * draws.pick(range(POOL)) // (4 * POOL)
+    return Plan((), start_ms, tuple(incidents), tuple(noise))
+
+
+def _draw_failover(draws: Draws, kinds: Sequence[str], sequel: Incident, window: Window) -> list[Incident]:
+    """Return an outage of the leader that outlasts a failover, and then `sequel`, which lets that failover end."""
+    outage_kinds = [kind for kind in kinds if issubclass(fault_class(kind), _OUTAGES)]
+    if not outage_kinds or len(window.state.exposed) == 1:
+        return [sequel]
+    outage = _draw_incident(draws, [draws.pick(outage_kinds)], window.allowed)
+    (step,) = outage.steps
+    durations = window.allowed.down_ms if issubclass(fault_class(step.kind), _REBOOTS) else window.allowed.duration_ms
+    step = step._replace(role=Role.LEADER, duration_ms=_draw_at_least(draws, durations, window.failover_ms + 1))
+    if window.allowed.events == ():
+        sequel = sequel._replace(cue=Cue.LEADER_CHANGE) if draws.pick(_HITS_SUCCESSOR) else sequel
+    return [outage._replace(steps=(step,)), sequel._replace(gap_percent=max(_FAILOVER_PERCENT, sequel.gap_percent))]
+
+
+def _draw_at_least(draws: Draws, durations: Ints, least_ms: int) -> int:
+    """Return the shortest of a few durations that is long enough, or else the longest."""
+    candidates = sorted([draws(durations) for _ in range(_CANDIDATES)])
+    return next((ms for ms in candidates if ms >= least_ms), candidates[-1])
+
+
+def _is_noise(kind: str) -> bool:
+    return fault_class(kind).plan_weight == 1 and not issubclass(fault_class(kind), _OUTAGES)
+
+
+def _draw_kinds(draws: Draws, kinds: Sequence[str], window: Window) -> list[str]:
     """Draw a few different kinds."""
-    candidates = [kind for kind in kinds for _ in range(fault_class(kind).plan_weight)]
+    weights = {kind: 1 if window.has_listed_faults else fault_class(kind).plan_weight for kind in kinds}
+    candidates = [kind for kind in kinds for _ in range(weights[kind])]
     chosen = []
     for _ in range(draws.pick([count for count in _KIND_COUNTS if count <= len(kinds)])):
         chosen.append(draws.pick(candidates))
@@ -221,7 +337,26 @@ def _draw_background(draws: Draws, window: Window) -> tuple[Step, ...]:
     for kind in window.allowed.kinds:
         if fault_class(kind).is_background and draws.pick(chances):
             # It should last as long as the work, and not much longer.
-            candidates = sorted([draws(window.allowed.duration_ms) for _ in range(_CANDIDATES)])
-            duration_ms = next((ms for ms in candidates if ms >= work_ms), candidates[-1])
+            duration_ms = _draw_at_least(draws, window.allowed.duration_ms, work_ms)
             steps.append(Step(kind, draws.pick((Role.ANY_PEER, Role.LEADER)), 0, duration_ms, draws(seeds())))
     return tuple(steps)
+
+
+def _draw_long_outage(draws: Draws, allowed_kinds: Sequence[str], window: Window) -> tuple[Step, ...]:
+    kinds = [kind for kind in allowed_kinds if issubclass(fault_class(kind), _OUTAGES)]
+    if not (window.long_outage_ms and kinds):
+        return ()
+    role = draws.pick((Role.LEADER, Role.FOLLOWER, Role.MINORITY))
+    return (Step(_draw_kinds(draws, kinds, window)[0], role, 0, window.long_outage_ms, draws(seeds())),)
+
+
+def kinds_of_turn(kinds: Sequence[str], turn: int) -> tuple[str, ...]:
+    """Deal the kinds to successive plans, so that each gets a likely kind. After `turns_per_round`, this starts again."""
+    likeliest_first = sorted(kinds, key=lambda kind: -fault_class(kind).plan_weight)
+    turns = turns_per_round(kinds)
+    return tuple(likeliest_first[turn % turns :: turns])
+
+
+def turns_per_round(kinds: Sequence[str]) -> int:
+    """Return how many plans it takes to try each kind."""
+    return (len(kinds) + MAX_KINDS - 1) // MAX_KINDS

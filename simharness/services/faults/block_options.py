@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from simharness.processes.outages import MAX_SHORT_NS
 from simharness.search.draws.numbers import pick
-from simharness.search.faults.allowed import Faults, durations_up_to
+from simharness.search.faults.allowed import SHORTEST_OUTAGE_MS, Faults, durations_up_to
 from simharness.search.faults.state import FaultState
 from simharness.services.shared.world_requests import BLOCK_FAULTS
 from simharness.simulator.hosts.kind import KindRegistry
@@ -21,12 +21,17 @@ from simharness.support.units import NS_PER_MS
 
 _MAX_LINK_DELAY_MS: Final = 5_000
 """The longest delay of a link outlasts the usual election timeouts."""
+_FAILOVER_PERCENTS: Final = (3, 10, 30, 60, 100, 130, 130, 160, 160, 200, 250, 400)
+"""Most outages last a little longer than a failover, so that the old leader comes back to a cluster that has moved on."""
 NO_BLOCK: Final[Mapping[str, Any]] = {"outage_ns": MAX_SHORT_NS}
 """Stands for the block of a test that has none."""
 
 
-def faults_of_block(block: Mapping[str, Any]) -> Faults:
-    """Return the ranges of a block. Its `kinds` are all of ours that `world.faults` offers, so the caller must narrow them."""
+def faults_of_block(block: Mapping[str, Any], failover_ms: int = 0) -> Faults:
+    """Return the ranges of a block. Its `kinds` are all of ours that `world.faults` offers, so the caller must narrow them.
+
+    With `failover_ms`, the durations that the test has not set are shares of that time.
+    """
     outage_ms = block["outage_ns"] // NS_PER_MS
     durations_ms = durations_up_to(outage_ms)
     options: dict[str, Any] = {
@@ -34,6 +39,10 @@ def faults_of_block(block: Mapping[str, Any]) -> Faults:
         "down_ms": durations_ms,
         "floor_ms": durations_up_to(_MAX_LINK_DELAY_MS),
     }
+    if failover_ms:
+        fitted_ms = [max(SHORTEST_OUTAGE_MS, round(failover_ms * percent // 100, -1)) for percent in _FAILOVER_PERCENTS]
+        delays_ms = [min(ms, _MAX_LINK_DELAY_MS) for ms in fitted_ms]
+        options = {"duration_ms": pick(fitted_ms), "down_ms": pick(fitted_ms), "floor_ms": pick(sorted(set(delays_ms)))}
     options |= {name: pick(tuple(values)) for name, values in block.get("ranges", {}).items()}
     events = block.get("events", ())
     kinds = tuple([cls.kind for cls in BLOCK_FAULTS])

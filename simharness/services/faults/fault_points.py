@@ -32,6 +32,7 @@ from simharness.processes.shared.service_events import (
 from simharness.search.coverage.counters import count
 from simharness.search.faults.effects import Effects
 from simharness.services.faults.clusters import cluster_of, isolations
+from simharness.services.faults.failovers import failovers_ns, outline_of_workload
 from simharness.services.faults.planned_example import FaultPoint, Findings, Outline, PlannedExample, PlannedFault
 from simharness.services.faults.variant_faults import LISTED_KINDS, faults_for, peers_with_power_loss, variants_at
 from simharness.services.shared.service_table import table_of
@@ -74,11 +75,13 @@ def read_findings(planned: PlannedExample, run: Run, effects: Effects, without_f
     if planned.is_baseline:
         points = [timed.point for timed in timed_points]
         cluster = cluster_of([point.visit for point in points], findings.blocks, scenario)
-        findings.outline = Outline(cluster, _work_times_ns(run))
+        findings.outline = Outline(cluster, _work_times_ns(run), outline_of_workload(effects, cluster))
         findings.isolations = list(isolations(cluster, findings.blocks))
         listed_points = [point for point in points if not _is_between_servers(point.visit, cluster)]
         _add_points(findings, listed_points, scenario, without_files)
         _add_baseline_summary(findings, points, scenario, without_files)
+    if planned.outline.workload is not None:
+        findings.failovers_ns = list(failovers_ns(effects, planned.outline.cluster))
     _add_outage_summary(findings, run)
     return findings
 

@@ -12,7 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from simharness.processes.outages import MAX_SHORT_NS
-from simharness.services.shared.service_table import TIMEOUT_FACTOR, table_of
+from simharness.services.shared.service_table import TIMEOUT_FACTOR, pace_of, table_of
 from simharness.simulator.scenario.fault_ends import ends
 from simharness.simulator.scenario.faults.custom import CustomFault
 from simharness.simulator.scenario.faults.peers import Restart
@@ -54,8 +54,8 @@ def with_backoff_ns(length_ns: int) -> int:
 
 
 def timeout_ns(base: Scenario, entries: Sequence[Triggered]) -> int:
-    """Return the duration that the scenario `base` needs once the faults `entries` are added."""
+    """Return the duration that the scenario `base` needs once the faults `entries` are added, and for the pace of its workload."""
     factor = TIMEOUT_FACTOR if table_of(base).consistency else 1
     total_ns = sum(fault_lengths_ns(entries, base).values())
     extra_ns = with_backoff_ns(total_ns) if total_ns > MAX_SHORT_NS else 0
-    return base.duration_ns * factor + extra_ns
+    return base.duration_ns * factor + extra_ns + pace_of(base).length_ns

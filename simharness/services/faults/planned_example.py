@@ -15,7 +15,7 @@ import msgspec
 from simharness.processes.shared.interactions import Interaction
 from simharness.processes.shared.service_events import VisitedLine
 from simharness.services.faults.fault_variant import FaultVariant
-from simharness.services.shared.service_table import ConsistencyTrial
+from simharness.services.shared.service_table import ConsistencyTrial, WorkloadPace
 from simharness.support.units import NS_PER_S
 
 _USUAL_WORK_NS: Final = NS_PER_S
@@ -54,6 +54,16 @@ class Isolation(NamedTuple):
     duration_ns: int
 
 
+class WorkloadOutline(NamedTuple):
+    """What the baseline shows of a test with `world.check_workload`."""
+
+    work_ns: int
+    """The test's `seconds`, or 0 if the search may choose."""
+    slowest_call_ns: int = 0
+    leader: str | None = None
+    """The known or guessed leader, if the members form a cluster."""
+
+
 class Outline(NamedTuple):
     """What the nemesis needs to know of the baseline."""
 
@@ -61,10 +71,22 @@ class Outline(NamedTuple):
     """The servers of a system whose members talk to each other, or else empty; see `clusters.py`."""
     work_ns: tuple[int, ...] = ()
     """How long the body of each block took."""
+    workload: WorkloadOutline | None = None
 
     def work_ns_of(self, block: int) -> int:
         """Return how long the body of a block is expected to take. Other arguments may give a test more blocks."""
         return self.work_ns[min(block, len(self.work_ns) - 1)] if self.work_ns else _USUAL_WORK_NS
+
+
+class PlanChoices(NamedTuple):
+    """What the planner has chosen for the nemesis."""
+
+    turn: int | None = None
+    """The number of earlier plans, which decides the kinds that are due. With None, no kind is."""
+    failover_ms: int = 0
+    """If the test has a workload: how long a new leader takes to serve."""
+    long_outage_ms: int = 0
+    """The duration of an outage in the background, or 0 for none."""
 
 
 class PlannedExample(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -93,6 +115,8 @@ class PlannedExample(msgspec.Struct, frozen=True, omit_defaults=True):
     has_random_faults: bool = False
     """Whether the nemesis runs a plan, and the test function may stall at random."""
     outline: Outline = Outline()
+    choices: PlanChoices = PlanChoices()
+    pace: WorkloadPace | None = None
     line_visits: int = 0
     """The highest total of line visits in an earlier example, or 0. It sets the rate of random stalls."""
 
@@ -117,6 +141,8 @@ class Findings(msgspec.Struct, kw_only=True, omit_defaults=True):
     isolations: list[Isolation] = []
     """The entries of a baseline that belong to no fault point."""
     outline: Outline = Outline()
+    failovers_ns: list[int] = []
+    """For each outage of a workload's leader that had a successor: how long that took; see `failovers.py`."""
     blocks: list[dict[str, Any]] = []
     """The event `FaultsBegan` of each block."""
     lines: list[VisitedLine] = []

@@ -4,34 +4,27 @@ A run without faults is a *baseline*. Each interaction or file change in its blo
 which can go wrong in several ways, called *variants*. The *fault list* has an entry for each
 variant at each point. An example repeats the baseline, with the same seeds and arguments, and adds
 one entry. Runs are deterministic, so the example normally reaches that point. A passing search can
-therefore say exactly what it tried.
-
-Similar interactions are grouped into *sites*, and each occurrence is a *visit*. The list is tried
-breadth first: each site's first visit, then its last, then the rest. This sends most of a polling
-loop to the back. Sites, and whether a request writes, are guessed from the request's text, so they
-only affect the order. A wrong guess slows the search but cannot falsify its summary.
-
-A search that resumes takes the least recently tried entries first (see `history.py`).
+therefore say exactly what it tried. `fault_queue.py` decides the order.
 
 Some bugs need other arguments, another schedule or two faults. Fixed shares of the examples
 therefore go to other purposes (see `_Share`), which do not count towards the list. A cluster
-(see `clusters.py`) gives most of its examples to the plans of the nemesis.
+(see `clusters.py`) gives most of its examples to the plans of the nemesis, and a workload (see
+`workload_plans.py`) nearly all.
 """
 
 from abc import ABC, abstractmethod
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Iterator, Mapping
 from enum import Enum, auto
-from operator import attrgetter
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec.structs import replace
 
-from simharness.processes.shared.interactions import RequestEffect, Site
-from simharness.services.faults.fault_list import Entry, EntryStatus, FaultList
-from simharness.services.faults.fault_variant import FaultVariant
-from simharness.services.faults.history import History, PastEntry, entry_key, is_turn_of_top
-from simharness.services.faults.planned_example import Findings, Isolation, PlannedExample, PlannedFault
+from simharness.services.faults.fault_list import EntryStatus, FaultList
+from simharness.services.faults.fault_queue import FaultQueue, QueuedFault
+from simharness.services.faults.history import History, PastEntry
+from simharness.services.faults.planned_example import Findings, PlanChoices, PlannedExample
+from simharness.services.faults.workload_plans import WorkloadPlans
 
 MAX_LAG: Final = 32
 """The lag is the number of examples that are planned but have no result yet.
@@ -61,6 +54,7 @@ class Planner(ABC):
         examples_before: How many examples earlier searches have added to the same result.
             Example numbers continue from there.
         history: What earlier sessions have tried, if the search resumes.
+        favours_list: Whether the search is to finish its list, so that even a workload gives it most examples.
     """
 
     def __init__(
@@ -71,6 +65,7 @@ class Planner(ABC):
         shares_starts: bool = False,
         examples_before: int = 0,
         history: History | None = None,
+        favours_list: bool = False,
     ) -> None:
         self.fault_list = FaultList(history=history or History())
         self._last_turns = {entry.key: entry.last_turn for entry in self.fault_list.history.entries}
@@ -78,6 +73,7 @@ class Planner(ABC):
         self._has_arguments = has_arguments
         self._shares_starts = shares_starts
         self._examples_before = examples_before
+        self._favours_list = favours_list
         self._planned_count = 0
         self._running: deque[PlannedExample] = deque()
         """All planned examples without a result, oldest first."""
@@ -159,6 +155,10 @@ class _Share(Enum):
     """Add a second fault while the system recovers from a first."""
     RANDOM = auto()
     """Let the nemesis run a random plan."""
+    OLD_START = auto()
+    """Run a plan on a system that has worked for minutes."""
+    LONG_OUTAGE = auto()
+    """Run a plan during an outage that outlasts leases and sessions."""
 
 
 _OPENING: Final = (_Share.LIST, _Share.LIST, _Share.BASELINE, _Share.BASELINE)
@@ -174,95 +174,20 @@ _CYCLE: Final = (
 """The turns after the opening, repeated until the search ends."""
 _CYCLE_OF_CLUSTER: Final = (_Share.LIST, _Share.RANDOM, _Share.RANDOM, _Share.RANDOM)
 """Replaces `_CYCLE` in a cluster. Each plan has new seeds and arguments, so no further baseline is needed."""
+_CYCLE_OF_WORKLOAD: Final = (
+    *(_Share.RANDOM,) * 6,
+    *(_Share.LIST, _Share.OLD_START, _Share.RANDOM, _Share.RANDOM, _Share.OLD_START, _Share.LONG_OUTAGE),
+)
+"""Replaces `_CYCLE` for a workload. Its list has thousands of alike entries, and the expensive plans come late."""
+_CYCLE_OF_WHOLE_LIST: Final = (_Share.LIST, _Share.LIST, _Share.LIST, _Share.RANDOM)
+"""Replaces `_CYCLE_OF_WORKLOAD` while a search is to finish its list."""
+_PLANS: Final = (_Share.RANDOM, _Share.OLD_START, _Share.LONG_OUTAGE)
+_OLD_STARTS_WITHOUT_SNAPSHOTS: Final = 4
+"""Without snapshots, each old start costs several examples. So only one of this many is taken."""
 _AFTER_THE_LIST: Final = (_Share.RANDOM, _Share.RECOVERY, _Share.OTHER_LISTS, _Share.RANDOM, _Share.BASELINE)
 """These shares take over the `LIST` turns once the list is exhausted."""
-_EFFECT_WEIGHTS: Final = {
-    RequestEffect.WRITE: 1,
-    RequestEffect.MAY_WRITE: 1,
-    RequestEffect.READ: 2,
-    RequestEffect.ROUTINE: 6,
-}
-"""Lower weights run sooner. Most bugs need a fault between two writes, whereas routine traffic such
-as a handshake runs no user code."""
-_KNOWN_SITE_WEIGHT: Final = 8
-"""Makes the other queues prefer sites that the fault list does not cover."""
 _MAX_QUEUED: Final = 2_000
 """The other queues grow faster than they are served, so they keep only their cheapest faults."""
-
-
-class _QueuedFault(NamedTuple):
-    last_turn: int
-    """The latest earlier search that took this fault, or 0."""
-    cost: int
-    """Among faults with the same `last_turn`, the cheapest runs first."""
-    depth: int
-    """The visit's rank among the visits of its site. It breaks ties."""
-    planned: PlannedExample
-    entry: Entry
-    key: str
-    """Its name in the history."""
-
-
-class _Queue:
-    """Faults that have yet to be tried. `waiting` is always sorted by last turn, cost and depth."""
-
-    def __init__(self, limit: int | None = None, last_turns: Mapping[str, int] | None = None) -> None:
-        self._last_turns = last_turns or {}
-        self.waiting: deque[_QueuedFault] = deque()
-        self._limit = limit
-        self._taken_count = 0
-        self._earlier_visits = Counter[Site]()
-        """The visits in all runs added so far. A new run's visits rank behind them."""
-
-    def add(self, run: PlannedExample, findings: Findings, known_sites: frozenset[Site] = frozenset()) -> list[Entry]:
-        """Queue each variant at each fault point of a run, and return their entries in chronological order."""
-        total_visits = Counter(point.visit.site for point in findings.points)
-        visits_so_far = Counter[Site]()
-        new_faults = [self._queued_isolation(run, isolation) for isolation in findings.isolations]
-        for point in findings.points:
-            visit = point.visit
-            site = visit.site
-            visits_so_far[site] += 1
-            depth = self._earlier_visits[site] + _rank_visit(visits_so_far[site], total_visits[site])
-            cost = depth * _EFFECT_WEIGHTS[visit.effect]
-            if site in known_sites:
-                cost *= _KNOWN_SITE_WEIGHT
-            for variant in point.variants:
-                fault = PlannedFault(variant, visit, point.nth, findings.blocks[point.block])
-                planned = replace(run, faults=(*run.faults, fault))
-                entry = Entry(site, point.request, variant, visit.effect.can_write)
-                key = entry_key(site, point.nth, variant.name)
-                last_turn = self._last_turns.get(key, 0)
-                new_faults.append(_QueuedFault(last_turn, cost * variant.weight, depth, planned, entry, key))
-        self._earlier_visits += total_visits
-        in_order = sorted((*self.waiting, *new_faults), key=attrgetter("last_turn", "cost", "depth"))
-        self.waiting = deque(in_order[: self._limit])
-        return [queued.entry for queued in new_faults]
-
-    def _queued_isolation(self, run: PlannedExample, isolation: Isolation) -> _QueuedFault:
-        """Return the isolation of some members. Those are few, and go before all other faults."""
-        site = Site(service="", type="members", other="", summary=" and ".join(isolation.near))
-        entry = Entry(site, isolation.block + 1, FaultVariant.ISOLATED)
-        key = entry_key(site, entry.request, entry.variant.name)
-        return _QueuedFault(self._last_turns.get(key, 0), 0, 0, replace(run, isolation=isolation), entry, key)
-
-    def take(self) -> _QueuedFault:
-        """Remove and return the next fault."""
-        queued = self.waiting[0]
-        if is_turn_of_top(self._taken_count):
-            queued = min(self.waiting, key=attrgetter("cost", "depth"))
-        self.waiting.remove(queued)
-        self._taken_count += 1
-        return queued
-
-
-def _rank_visit(nth: int, total: int) -> int:
-    """Rank a site's visits from 1: the first, then the last, then the rest in order."""
-    if nth == 1:
-        return 1
-    if nth == total:
-        return 2
-    return nth + 1
 
 
 class _ListedBaseline:
@@ -275,8 +200,8 @@ class _ListedBaseline:
         self.findings = findings
         self.start = start
         self.sites = frozenset(point.visit.site for point in findings.points)
-        self.queue = _Queue(last_turns=last_turns)
-        self.running_entries: dict[str, _QueuedFault] = {}
+        self.queue = FaultQueue(last_turns=last_turns)
+        self.running_entries: dict[str, QueuedFault] = {}
         """The entries that await a result, by the `own_seed` of their example."""
 
 
@@ -289,9 +214,12 @@ class BaselinePlanner(Planner):
     """
 
     def _set_up(self) -> None:
-        self._other_queues = {share: _Queue(_MAX_QUEUED) for share in (_Share.OTHER_LISTS, _Share.RECOVERY)}
+        self._other_queues = {share: FaultQueue(_MAX_QUEUED) for share in (_Share.OTHER_LISTS, _Share.RECOVERY)}
         self._opening = _OPENING if self._has_arguments else ()
         self._turns_taken = 0
+        self._plan_count = 0
+        self._old_turns = 0
+        self._workload: WorkloadPlans | None = None
         self._listed = _ListedBaseline(Findings(), start="", last_turns={})  # empty until the first result
 
     def _next_example(self, baseline: PlannedExample) -> PlannedExample | None:
@@ -301,20 +229,36 @@ class BaselinePlanner(Planner):
             return baseline if self._has_arguments else replace(baseline, is_simplest=False)
         if self._turns_taken == len(self._opening) and self._running:
             return None  # the opening's results decide which baseline provides the list
+        if self._workload is not None and self._turns_taken >= len(self._opening) and self._workload.needs_probe:
+            return None if self._running else self._workload.next_probe(baseline.own_seed)
+        if any(planned.isolation and planned.pace for planned in self._running):
+            return None  # the plans need the result of the last probe
 
         share = self._take_turn()
         if share is _Share.BASELINE:
             return baseline
-        if share is not _Share.RANDOM:
+        if share not in _PLANS:
             queued = self._take_fault(share, current_start=baseline.start)
             if queued is not None:
                 if share is _Share.LIST:
                     self._listed.running_entries[baseline.own_seed] = queued
                 return replace(queued.planned, own_seed=baseline.own_seed)
         # Random faults also take the turn of an empty queue.
-        return replace(baseline, has_random_faults=True, outline=self._listed.findings.outline)
+        return self._next_plan(baseline, share)
 
-    def _take_fault(self, share: _Share, current_start: str) -> _QueuedFault | None:
+    def _next_plan(self, baseline: PlannedExample, share: _Share) -> PlannedExample:
+        outline = self._listed.findings.outline
+        planned = replace(baseline, has_random_faults=True, outline=outline, choices=PlanChoices(self._plan_count))
+        self._plan_count += 1
+        if self._workload is None:
+            return planned
+        is_old = share is _Share.OLD_START
+        if is_old and not self._shares_starts:
+            self._old_turns += 1
+            is_old = self._old_turns % _OLD_STARTS_WITHOUT_SNAPSHOTS == 0
+        return self._workload.next_plan(planned, is_old=is_old, has_long_outage=share is _Share.LONG_OUTAGE)
+
+    def _take_fault(self, share: _Share, current_start: str) -> QueuedFault | None:
         """Remove and return the next usable fault of a share, or None if there is none."""
         queue = self._listed.queue if share is _Share.LIST else self._other_queues[share]
         while queue.waiting:
@@ -326,13 +270,18 @@ class BaselinePlanner(Planner):
 
     def _take_turn(self) -> _Share:
         cycle_turn = self._turns_taken - len(self._opening)  # negative during the opening
-        is_cluster = bool(self._listed.findings.outline.cluster)
-        cycle = _CYCLE_OF_CLUSTER if is_cluster else _CYCLE
+        cycle = self._cycle
         share = self._opening[self._turns_taken] if cycle_turn < 0 else cycle[cycle_turn % len(cycle)]
         self._turns_taken += 1
-        if share is _Share.LIST and not self._listed.queue.waiting and not is_cluster:
+        if share is _Share.LIST and not self._listed.queue.waiting and cycle is _CYCLE:
             return _AFTER_THE_LIST[cycle_turn % len(_AFTER_THE_LIST)]
         return share
+
+    @property
+    def _cycle(self) -> tuple[_Share, ...]:
+        if self._workload is not None:
+            return _CYCLE_OF_WHOLE_LIST if self._favours_list and self._listed.queue.waiting else _CYCLE_OF_WORKLOAD
+        return _CYCLE_OF_CLUSTER if self._listed.findings.outline.cluster else _CYCLE
 
     def _enter(self, planned: PlannedExample, findings: Findings, example: int) -> None:
         fault_list = self.fault_list
@@ -344,10 +293,7 @@ class BaselinePlanner(Planner):
         if findings.is_rejected:
             return
 
-        fault_list.longest_outage_ns = max(fault_list.longest_outage_ns, findings.longest_outage_ns)
-        for service, has_lost in findings.has_lost_power.items():
-            fault_list.has_lost_power[service] = has_lost or fault_list.has_lost_power.get(service, False)
-
+        self._note_outages(findings)
         if planned.is_baseline:
             if self._should_replace_list(findings):
                 self._replace_list(planned, findings)
@@ -361,6 +307,14 @@ class BaselinePlanner(Planner):
             if findings.has_returned:
                 self._other_queues[_Share.RECOVERY].add(planned, findings, self._listed.sites)
 
+    def _note_outages(self, findings: Findings) -> None:
+        fault_list = self.fault_list
+        fault_list.longest_outage_ns = max(fault_list.longest_outage_ns, findings.longest_outage_ns)
+        for service, has_lost in findings.has_lost_power.items():
+            fault_list.has_lost_power[service] = has_lost or fault_list.has_lost_power.get(service, False)
+        if self._workload is not None:
+            self._workload.learn(findings)
+
     def _should_replace_list(self, baseline: Findings) -> bool:
         if self.fault_list.examples == 1:
             return True  # this is the first baseline
@@ -371,6 +325,7 @@ class BaselinePlanner(Planner):
 
     def _replace_list(self, planned: PlannedExample, baseline: Findings) -> None:
         self._listed = _ListedBaseline(baseline, planned.start, self._last_turns)
+        self._workload = WorkloadPlans(planned, baseline) if baseline.outline.workload else None
 
         fault_list = self.fault_list
         fault_list.tried_elsewhere += fault_list.count(EntryStatus.TRIED)

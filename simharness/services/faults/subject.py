@@ -38,24 +38,29 @@ from simharness.processes.shared.service_events import (
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.state import FaultState
 from simharness.search.nemesis.leaders import Leaders
-from simharness.search.nemesis.nemesis import MessageCounts, Moment
-from simharness.search.nemesis.plans import Cue, Window
+from simharness.search.nemesis.minority import Minority
+from simharness.search.nemesis.plans import Cue, Window, kinds_of_turn, turns_per_round
+from simharness.search.nemesis.subject import MessageCounts, Moment
 from simharness.services.faults.block_options import faults_of_block
-from simharness.services.faults.planned_example import Outline
-from simharness.services.faults.variant_faults import IN_FLIGHT_NS, with_grace
+from simharness.services.faults.clusters import replica_groups
+from simharness.services.faults.failovers import Writes
+from simharness.services.faults.planned_example import Outline, PlanChoices
+from simharness.services.faults.variant_faults import IN_FLIGHT_NS, peers_with_power_loss, with_grace
+from simharness.services.shared.service_table import pace_of
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.run import kinds_of
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.triggers import After, Triggered
-from simharness.support.units import NS_PER_S
+from simharness.support.units import NS_PER_MS, NS_PER_S
 
 _MIN_STEPS: Final = 6
 _WORK_PER_STEP_NS: Final = 2 * NS_PER_S
 """A longer workload allows more steps. Each one makes a failure more expensive to shrink."""
 _DELAYED_WORK_NS: Final = 20 * NS_PER_S
 """Faults delay the work, so they may begin this long after it would have ended, which allows for a few timeouts."""
+_WORK_PER_DENSE_STEP_NS: Final = 250 * NS_PER_MS
 _DELIVERIES_BEFORE_BLOCK: Final = 200
 """The first guess of the leader needs some earlier traffic, but not the elections during the start."""
 
@@ -63,11 +68,16 @@ _DELIVERIES_BEFORE_BLOCK: Final = 200
 class ServiceSubject:
     """The `Subject` of a service test. `outline` is what the baseline has shown."""
 
-    def __init__(self, run: Simulation, host_kinds: KindRegistry, outline: Outline) -> None:
+    def __init__(self, run: Simulation, host_kinds: KindRegistry, outline: Outline, choices: PlanChoices) -> None:
         assert run.delays is not None
         self._run = run
         self._host_kinds = host_kinds
         self._outline = outline
+        self._choices = choices
+        self._groups = replica_groups(run.base, outline.cluster)
+        self._corrupted = Minority(self._groups)
+        self._writes = Writes()
+        self.served_ns = 0
         self._deliveries = run.delays.deliveries
         self._leaders = Leaders(run.delays.leaders)
         self.servers = outline.cluster or tuple([peer.id for peer in run.base.peers if peer.id != TEST_PEER])
@@ -113,6 +123,8 @@ class ServiceSubject:
             self.is_working = False
         elif kind == FAULTS_ENDED:
             self.window = None
+        elif self._writes.is_acknowledged_by(record.event):
+            self.served_ns = record.virtual_time_ns
 
     def _begin_block(self, record: EventRecord) -> None:
         self._block = block = record.event
@@ -127,17 +139,33 @@ class ServiceSubject:
         kinds = tuple([kind for kind in block["faults"] if fault_class(kind).is_possible(state)])
         if not kinds:
             return
+        self._corrupted.limit = block.get("max_corrupted")
+        turn = self._choices.turn
+        failover_ms = self._choices.failover_ms if "workload" in block else 0
+        has_turn = turn is not None and (failover_ms or turn < turns_per_round(kinds))
         work_ns = self._outline.work_ns_of(self._block_count - 1)
         self.window = Window(
-            allowed=replace(faults_of_block(block), kinds=kinds),
+            allowed=replace(faults_of_block(block, failover_ms), kinds=kinds),
             allowed_ends=None,
             state=state,
             start_ns=record.virtual_time_ns,
             work_ns=work_ns,
             last_ns=record.virtual_time_ns + work_ns + _DELAYED_WORK_NS,
             max_steps=_MIN_STEPS + work_ns // _WORK_PER_STEP_NS,
-            has_listed_faults=not self._outline.cluster,
+            has_listed_faults=not (self._outline.cluster or failover_ms),
+            due_kinds=kinds_of_turn(kinds, turn or 0) if has_turn else (),
+            corrupted=self._corrupted,
+            power_groups={peer: group for peer, group in self._groups.items() if peer in peers_with_power_loss(base)},
         )
+        if failover_ms:
+            work_ns = block["workload"] or pace_of(base).work_ns or work_ns
+            self.window = self.window._replace(
+                work_ns=work_ns,
+                last_ns=record.virtual_time_ns + work_ns,
+                max_steps=_MIN_STEPS + work_ns // _WORK_PER_DENSE_STEP_NS,
+                failover_ms=failover_ms,
+                long_outage_ms=self._choices.long_outage_ms,
+            )
 
     def _moments_of(self, visit: Interaction) -> Iterator[Moment]:
         site = visit.site

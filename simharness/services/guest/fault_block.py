@@ -1,10 +1,10 @@
-"""The context manager of `world.faults`.
+"""The context manager of `world.faults`, and its options.
 
 A block injects nothing itself. It records when it begins and ends, and the search places faults in between.
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from enum import Enum, auto
 from typing import Any, Final
 
@@ -13,13 +13,45 @@ from simharness.processes.guest.unmocked import sleep
 from simharness.processes.shared.service_events import EVENTS_READ, FAULTS_ENDED, WORKLOAD_ENDED
 from simharness.services.guest.leader_watch import LeaderWatch
 from simharness.services.guest.peer_channel import call, record
-from simharness.services.shared.world_requests import GetFaultTimeLeft
-from simharness.support.units import NS_PER_S
+from simharness.services.shared.service_fault import ServiceFault
+from simharness.services.shared.world_requests import BLOCK_FAULTS, GetFaultTimeLeft
+from simharness.simulator.scenario.fault_arguments import checked_classes, checked_outage_ms
+from simharness.simulator.scenario.mutations import Mutation
+from simharness.support.errors import ArgumentError
+from simharness.support.safe_repr import shown
+from simharness.support.units import NS_PER_MS, NS_PER_S
 
 _RECOVERY_SECONDS: Final = 6
 """How long a block stays open after a fault, to test the recovery. Many clients wait five seconds to
 reconnect. A run needs this time even if no second fault follows: an error in the reconnect would
 otherwise come after the end of a short test."""
+_OUTAGE_MS: Final = 70_000
+"""The default limit on outages. It exceeds the usual leases of up to a minute."""
+
+
+def read_fault_options(
+    arguments: Sequence[object], outage_seconds: object, max_corrupted: object, numbers: Mapping[str, Any]
+) -> tuple[list[type[Mutation]], dict[str, Any]]:
+    """Return the fault classes that `world.faults` was given, and its options as fields of `FaultsBegan`."""
+    fields: dict[str, Any] = {}
+    if numbers or not all(isinstance(argument, type) for argument in arguments):
+        from simharness.services.guest.fault_options import block_fields  # noqa: PLC0415  # it is slow to import
+
+        arguments, fields = block_fields(arguments, numbers)
+    if outage_seconds is None:
+        ranges = fields.get("ranges", {})
+        other_lengths_ms = [ms for name in ("down_ms", "floor_ms", "stall_ms") for ms in ranges.get(name, ())]
+        outage_ms = max([*ranges.get("duration_ms", [_OUTAGE_MS]), *other_lengths_ms])
+    else:
+        outage_ms = checked_outage_ms(outage_seconds, where="world.faults(outage_seconds)")
+    fields["outage_ns"] = outage_ms * NS_PER_MS
+    if max_corrupted is not None:
+        if type(max_corrupted) is not int or max_corrupted < 1:
+            raise ArgumentError(
+                "world.faults(max_corrupted)", f"must be a positive integer, not {shown(max_corrupted)}"
+            )
+        fields["max_corrupted"] = max_corrupted
+    return checked_classes(arguments, offered=BLOCK_FAULTS, own_base=ServiceFault, where="world.faults(kinds)"), fields
 
 
 class BlockState(Enum):
@@ -63,6 +95,10 @@ class FaultBlock:
     def expect_named_leader(self) -> None:
         """Tell the search that `LeaderNamed` events will name the leader, so that it need not guess."""
         self._fields["has_leader"] = True
+
+    def expect_workload(self, seconds: float | None) -> None:
+        """Tell the search that a workload runs in this block, for `seconds` or else for as long as the search chooses."""
+        self._fields["workload"] = round((seconds or 0) * NS_PER_S)
 
     def __enter__(self) -> None:
         if self._leader_watch is not None:

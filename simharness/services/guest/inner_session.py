@@ -41,7 +41,7 @@ from simharness.services.guest.world import World
 from simharness.services.pytest_plugin.inner_options import reset_outer_options, run_once
 from simharness.services.pytest_plugin.local_servers import system_of_config
 from simharness.services.shared.service_table import TEST_ARGUMENT, PytestDecl
-from simharness.services.shared.world_requests import BeginExample
+from simharness.services.shared.world_requests import BeginExample, ExampleInputs
 from simharness.support import own_package
 from simharness.support.units import NS_PER_S
 
@@ -162,7 +162,7 @@ class _Session:
         # Stalls are scheduled by time. Starting on a whole second lets a saved stall hit the same
         # line even if startup takes a few more system calls.
         sleep((NS_PER_S - monotonic_ns() % NS_PER_S) / NS_PER_S)
-        sources = call(BeginExample(), dict[str, str])
+        sources = call(BeginExample(), ExampleInputs).arguments
         self._begin_example()
         name = ast.literal_eval(sources[TEST_ARGUMENT])
         items = [item for item in session.items if item.nodeid.partition("::")[2] == name]

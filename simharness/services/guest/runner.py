@@ -38,7 +38,7 @@ from simharness.services.guest.peer_channel import call, ignore_mocks, record, r
 from simharness.services.guest.rejections import NothingToJudge, rejection_of
 from simharness.services.guest.world import World
 from simharness.services.shared.service_table import INNER_SESSION, ServiceTestDecl
-from simharness.services.shared.world_requests import BeginExample, GetTest
+from simharness.services.shared.world_requests import BeginExample, ExampleInputs, GetTest
 from simharness.support.plain_values import decode
 from simharness.support.run_context.checker_results import CheckerResults, current_results
 
@@ -205,15 +205,15 @@ def main() -> None:
                 world.prepared = _await_if_needed(prepare(world), loop)
 
             # The shared startup ends here.
-            argument_sources = call(BeginExample(), dict[str, str])
+            inputs = call(BeginExample(), ExampleInputs)
             global_random.begin_example()
-            if mismatch := _signature_mismatch(test.function, positional, argument_sources):
+            if mismatch := _signature_mismatch(test.function, positional, inputs.arguments):
                 _reject(Rejection.OTHER_PARAMETERS, mismatch)
                 return
-            arguments = {parameter: decode(source, vars(module)) for parameter, source in argument_sources.items()}
+            arguments = {parameter: decode(source, vars(module)) for parameter, source in inputs.arguments.items()}
             prepared_by = {} if prepare is None else {"prepared_by": getattr(prepare, "__name__", "prepare")}
-            record(TEST_BEGAN, function=function_name, arguments=argument_sources, **prepared_by)
-            world._begin_test()  # noqa: SLF001  # as above
+            record(TEST_BEGAN, function=function_name, arguments=inputs.arguments, **prepared_by)
+            world._begin_test(inputs)  # noqa: SLF001  # as above
             result = _await_if_needed(test.function(*positional, **arguments), loop)
             world._raise_caught_verdict()  # noqa: SLF001  # as above
     except BaseException as error:

@@ -11,7 +11,7 @@ These methods have underscores only to keep them out of the public API.
 
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, contextmanager
 from functools import partial
@@ -42,7 +42,7 @@ from simharness.processes.shared.service_events import (
 from simharness.services.consistency.script import IsCutOff
 from simharness.services.guest.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
 from simharness.services.guest.custom_faults import CustomFaults
-from simharness.services.guest.fault_block import BlockState, FaultBlock
+from simharness.services.guest.fault_block import BlockState, FaultBlock, read_fault_options
 from simharness.services.guest.injected_faults import faults_on_replicas, refuse
 from simharness.services.guest.leader_watch import LeaderWatch
 from simharness.services.guest.peer_channel import call, record
@@ -54,8 +54,8 @@ from simharness.services.guest.workloads.settings import checked_settings
 from simharness.services.guest.workloads.workload import Workload
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import (
-    BLOCK_FAULTS,
     DEFAULT_FAULTS,
+    ExampleInputs,
     GetEvents,
     GetFaultTimeLeft,
     GetOutput,
@@ -67,7 +67,6 @@ from simharness.services.shared.world_requests import (
 )
 from simharness.services.system.definitions import ServiceSystem, as_tuple
 from simharness.simulator.disk.corruption import FILE_CORRUPTED
-from simharness.simulator.scenario.fault_arguments import checked_classes, checked_outage_ms
 from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.network import Cut, Heal, Partition
 from simharness.simulator.scenario.faults.peers import (
@@ -81,7 +80,7 @@ from simharness.simulator.scenario.faults.peers import (
 )
 from simharness.simulator.scenario.mutations import Mutation, as_table
 from simharness.support.errors import ArgumentError
-from simharness.support.units import NS_PER_MS, NS_PER_S
+from simharness.support.units import NS_PER_S
 
 if TYPE_CHECKING:
     from simharness.search.faults.kinds import AfterEvents, FaultOptions
@@ -94,8 +93,6 @@ _TEST_PEER_FAULTS: Final = (Stall.kind, PeerPause.kind)
 """The fault kinds that may hit the test peer. Other kinds would end the test function or need a link."""
 _RETRY_SECONDS: Final = 90
 """Long enough to outlast a block's short faults and the TCP retransmissions that follow."""
-_OUTAGE_MS: Final = 70_000
-"""The default limit on outages. It exceeds the usual leases of up to a minute."""
 _REPLACEMENT_SECONDS: Final = 30
 """After the test function, a supervisor has this long to replace a thread or task that has died."""
 _LAST_CALL_SECONDS: Final = 2
@@ -160,25 +157,6 @@ def _refuse_generator(function: Callable[..., Any]) -> None:
         raise TypeError(f"{getattr(function, '__name__', function)} yields, so a call does not run it")
 
 
-def _read_fault_options(
-    arguments: Sequence[object], outage_seconds: object, numbers: Mapping[str, Any]
-) -> tuple[list[type[Mutation]], dict[str, Any]]:
-    """Return the fault classes that `world.faults` was given, and its options as fields of `FaultsBegan`."""
-    fields: dict[str, Any] = {}
-    if numbers or not all(isinstance(argument, type) for argument in arguments):
-        from simharness.services.guest.fault_options import block_fields  # noqa: PLC0415  # it is slow to import
-
-        arguments, fields = block_fields(arguments, numbers)
-    if outage_seconds is None:
-        ranges = fields.get("ranges", {})
-        other_lengths_ms = [ms for name in ("down_ms", "floor_ms", "stall_ms") for ms in ranges.get(name, ())]
-        outage_ms = max([*ranges.get("duration_ms", [_OUTAGE_MS]), *other_lengths_ms])
-    else:
-        outage_ms = checked_outage_ms(outage_seconds, where="world.faults(outage_seconds)")
-    fields["outage_ns"] = outage_ms * NS_PER_MS
-    return checked_classes(arguments, offered=BLOCK_FAULTS, own_base=ServiceFault, where="world.faults(kinds)"), fields
-
-
 class World:
     """The first argument of a service test. It injects faults and observes the services.
 
@@ -202,8 +180,8 @@ class World:
 
     def __init__(self, system: ServiceSystem) -> None:
         self._system = system
-        self._has_begun = False
-        """False during startup and `prepare`, when blocks are not allowed."""
+        self._inputs: ExampleInputs | None = None
+        """None during startup and `prepare`, when blocks are not allowed."""
         self._readiness = Readiness(system)
         self._killed_peers: list[str] = []
         """The peers that the test has taken down, and that stay off until it starts them."""
@@ -373,6 +351,7 @@ class World:
         leader: Callable[[], Any] | None = None,
         linger_seconds: float = 2,
         outage_seconds: float | None = None,
+        max_corrupted: int | None = None,
         **numbers: "Unpack[FaultOptions]",
     ) -> "FaultBlock":
         """Return a `with` or `async with` block in which random faults hit the services.
@@ -393,8 +372,10 @@ class World:
             outage_seconds: The limit on all durations. It defaults to 70, or to the longest `duration_ms`. Make it
                 exceed your longest lease. Beyond the first ten seconds, faults and an equal recovery time do not count
                 towards `retry`, `eventually` or any other limit.
+            max_corrupted: How many replicas of a service `DiskCorruption` may hit in one example. It defaults to the
+                largest minority, and to one of one or two replicas.
             numbers: The ranges that `sim.faults` takes, such as `duration_ms`. By default, durations are spread on a log
-                scale from 50 ms to the limit.
+                scale from 50 ms to the limit. In a cluster or a workload, they follow the time that a failover takes.
 
         Raises:
             InputError: If a fault kind, option or service is unknown, if the block overlaps another block or a `partition`,
@@ -404,11 +385,11 @@ class World:
             >>> with world.faults(sim.fault.Restart, sim.fault.Partition, services=["api"]):
             ...     world.retry(urlopen, "http://api:8000", timeout=2)
         """
-        if not self._has_begun:
+        if self._inputs is None:
             raise ArgumentError("world.faults", "all examples share `prepare`; move the block to the test function")
         if self._consistency_block:
             raise ArgumentError("world.faults", _ONE_CHECK_ERROR)
-        classes, fields = _read_fault_options(kinds, outage_seconds, numbers)
+        classes, fields = read_fault_options(kinds, outage_seconds, max_corrupted, numbers)
         kind_names = tuple(map(self._kind_of, classes))
         if type(linger_seconds) not in (int, float) or not linger_seconds >= 0:
             raise ArgumentError("world.faults(linger_seconds)", f"must be a number from 0 on, not {linger_seconds!r}")
@@ -439,8 +420,8 @@ class World:
         members: str | Sequence[str] = (),
         faults: AbstractContextManager[object] | None = None,
         clients: int | None = None,
-        seconds: float = 4,
-        timeout_seconds: float = 5,
+        seconds: float | None = None,
+        timeout_seconds: float | None = None,
         recovery_seconds: float = 30,
         followers_write: bool = True,
     ) -> None:
@@ -458,8 +439,9 @@ class World:
             members: The services that clients connect to. Needed only if the system has several.
             faults: The context manager in which the clients work. Defaults to `world.faults()`.
             clients: The number of concurrent clients. Defaults to one per member, and at least three.
-            seconds: How long new faults may begin. The clients continue until the system has recovered from them.
-            timeout_seconds: The limit for one call.
+            seconds: How long new faults may begin. By default the search chooses, and allows for several changes of
+                leader. The clients continue until the system has recovered from the faults.
+            timeout_seconds: The limit for one call. It defaults to 5, and in some examples to less during the faults.
             recovery_seconds: The limit for the final reads, and for trying each call before and after the faults.
             followers_write: Whether each call must succeed at each member after the faults. With False, one member is enough.
 
@@ -483,12 +465,12 @@ class World:
         """
         self._raise_caught_verdict()
         with self._keeping_verdict(), refusing_mistakes():
-            if not self._has_begun or self._has_workload or self._has_open_block:
+            if self._inputs is None or self._has_workload or self._has_open_block:
                 raise ArgumentError(WHERE, _ONE_WORKLOAD_ERROR)
             self._has_workload = True
             durations = {"seconds": seconds, "timeout_seconds": timeout_seconds, "recovery_seconds": recovery_seconds}
             settings = checked_settings(self._system, members, clients, followers_write=followers_write, **durations)
-            run = WorkloadRun(workload, client, settings)
+            run = WorkloadRun(workload, client, settings, self._inputs)
             run.check(self.faults() if faults is None else faults)
 
     def check_consistency(
@@ -522,7 +504,7 @@ class World:
         """
         from simharness.services.guest.consistency import block  # noqa: PLC0415  # only the test peer needs it
 
-        if not self._has_begun:
+        if self._inputs is None:
             block.refuse("all examples share `prepare`; move the block to the test function")
         if self._consistency_block or self._blocks:
             block.refuse(_ONE_CHECK_ERROR)
@@ -843,12 +825,12 @@ class World:
             # The reply is irrelevant: this process learns of its faults only when it waits for the engine.
             call(GetFaultTimeLeft())
 
-    def _begin_test(self) -> None:
+    def _begin_test(self, inputs: ExampleInputs) -> None:
         """Mark the start of the test function. Without services, also allow faults from here on.
 
         That implicit block never ends, because threads can outlive the function and still race.
         """
-        self._has_begun = True
+        self._inputs = inputs
         if not self._system.services and self._system.test.faults:
             self._open_block(_TEST_PEER_FAULTS, [TEST_PEER])
 

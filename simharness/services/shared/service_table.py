@@ -13,6 +13,7 @@ import msgspec
 
 from simharness.processes.shared.interactions import Site
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.support.units import NS_PER_MS
 
 PROJECT_FILES: Final = ("pyproject.toml", "pytest.ini", "setup.cfg", "tox.ini")
 """A test module's project root is the nearest folder that contains one of these files."""
@@ -126,6 +127,33 @@ class ConsistencyTrial(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
         return len(self.requests) > 1
 
 
+_MIN_ROUND_MS: Final = 500
+_MAX_ROUNDS: Final = 60
+
+
+def round_ns_for(work_ns: int) -> int:
+    """Return the time between two rounds of a workload. A slow system gets long examples, which must not cost more steps."""
+    return max(_MIN_ROUND_MS, work_ns // NS_PER_MS // _MAX_ROUNDS) * NS_PER_MS
+
+
+class WorkloadPace(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The table `[test.workload]`: what the search has chosen for `world.check_workload`. 0 keeps a default."""
+
+    age_ns: int = 0
+    """How long the clients work before the faults begin."""
+    work_ns: int = 0
+    """How long new faults may begin, unless the test gives `seconds`."""
+    round_ns: int = 0
+    """The time between two rounds of steps."""
+    timeout_ns: int = 0
+    """A shorter limit for a call during the faults, unless the test gives `timeout_seconds`."""
+
+    @property
+    def length_ns(self) -> int:
+        """How much longer it makes a run, at most."""
+        return self.age_ns + self.work_ns
+
+
 class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
     """The table `[test]`: a function drives the scenario.
 
@@ -152,6 +180,7 @@ class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
     """If set, the peer runs an existing test, and only pytest decides whether it fails."""
     consistency: ConsistencyTrial | None = None
     """If set, this trial replaces the rest of the function inside `world.check_consistency`."""
+    workload: WorkloadPace | None = None
 
     @property
     def module(self) -> str:
@@ -174,6 +203,16 @@ def table_of(scenario: Scenario) -> ServiceTestDecl:
     """Return the table `[test]` of a service test's scenario."""
     assert isinstance(scenario.test, ServiceTestDecl)
     return scenario.test
+
+
+def pace_of(scenario: Scenario) -> WorkloadPace:
+    """Return the table `[test.workload]` of a service test's scenario, or its defaults."""
+    return table_of(scenario).workload or WorkloadPace()
+
+
+def with_pace(scenario: Scenario, pace: WorkloadPace | None) -> Scenario:
+    """Return a service test's scenario with another table `[test.workload]`. Its duration stays."""
+    return msgspec.structs.replace(scenario, test=msgspec.structs.replace(table_of(scenario), workload=pace))
 
 
 def trial_of(scenario: Scenario) -> ConsistencyTrial | None:

@@ -14,6 +14,7 @@ import msgspec
 
 from simharness.processes.faults.delays import SlowDisk, Stall
 from simharness.processes.faults.sockets import ConnectionDrop, ConnectionReset, DnsDelay, DnsFailure
+from simharness.services.shared.service_table import WorkloadPace
 from simharness.simulator.scenario.faults.disks import DiskCorruption, DiskCrash, DiskFull, DiskSyncFailure
 from simharness.simulator.scenario.faults.network import (
     BandwidthDrop,
@@ -50,7 +51,21 @@ class GetTest(WorldCall, frozen=True):
 
 
 class BeginExample(WorldCall, frozen=True):
-    """Ends the startup that examples share, switches to this example's seed, and asks for its arguments."""
+    """Ends the startup that examples share, switches to this example's seed, and asks for its `ExampleInputs`."""
+
+
+class ExampleInputs(msgspec.Struct, frozen=True):
+    """The reply to `BeginExample`."""
+
+    arguments: dict[str, str]
+    pace: WorkloadPace
+    """Its `work_ns` is always 0, so that runs of different lengths can share snapshots."""
+    has_own_length: bool
+    """Whether the scenario has a `work_ns`. `AwaitEndOfWork` then waits for it."""
+
+
+class AwaitEndOfWork(WorldCall, frozen=True):
+    """Is answered once the latest block has been open for the scenario's `work_ns`."""
 
 
 class StartPeer(WorldCall, frozen=True):

@@ -34,6 +34,8 @@ class Driver(Protocol):
     """The scenario to run, with any faults that the driver has added."""
     root: "RedrawnRoot"
     """The source of the run's random numbers."""
+    length_factor: int
+    """How many times the usual number of dispatches the run may need."""
 
     def wrap(self, kind: Kind) -> Kind:
         """Return a kind whose hosts this driver controls."""

@@ -9,9 +9,12 @@ several are drawn, the first in this list wins:
 4. `DrawnTimesInjector`, the default, allows faults at random times as well.
 
 The first two inject faults themselves. The last two enable the machine's built-in fault rules.
+
+A few early examples take the kinds that have had no effect yet; see `search/faults/turns.py`.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
+from itertools import compress
 from typing import Final, NamedTuple, Self
 
 from hypothesis import strategies as st
@@ -53,6 +56,8 @@ class Policy(NamedTuple):
     allowed: Faults
     kinds: tuple[str, ...]
     """The allowed kinds that this example uses."""
+    due_kinds: tuple[str, ...]
+    """The kinds that this example tries because no earlier one has."""
     has_plan: bool
     only_after_events: bool
     spacing_divisor: int
@@ -60,21 +65,35 @@ class Policy(NamedTuple):
     timing: FaultTiming
 
     @classmethod
-    def draw(cls, draws: Draws, allowed: Faults, scenario: Scenario, *, may_skip_rules: bool) -> Self:
-        """Draw a policy. `may_skip_rules` permits the injectors that bypass the machine's fault rules."""
+    def draw(
+        cls, draws: Draws, allowed: Faults, scenario: Scenario, tried: Container[str] | None, *, may_skip_rules: bool
+    ) -> Self:
+        """Draw a policy.
+
+        Args:
+            draws: Those of the example.
+            allowed: The property's faults.
+            scenario: The base.
+            tried: If this example is to try all other kinds, the kinds that have had an effect so far.
+            may_skip_rules: Permits the injectors that bypass the machine's fault rules.
+        """
+        fault_kinds = [kind for kind in allowed.kinds if kind not in ENDS]
+        is_due = draws.dictate([tried is not None and kind not in tried for kind in fault_kinds])
+        due_kinds = tuple(compress(fault_kinds, is_due))
         has_plan = False
         if may_skip_rules and _suits_plans(allowed, scenario):
-            has_plan = draws(st.booleans())
+            has_plan = bool(due_kinds) or draws(st.booleans())
 
         kinds = allowed.kinds
         only_after_events = False
         if not has_plan:
-            kinds = draws(allowed.subsets())
+            due_with_ends = tuple([kind for kind in kinds if kind in due_kinds or kind in ENDS])
+            kinds = due_with_ends if due_kinds else draws(allowed.subsets())
             if allowed.has_triggers:
                 only_after_events = draws(st.booleans())
         timing_class = next(iter(FAULT_TIMING.of_scenario(scenario)), FaultTiming)
         timing = timing_class(draws, replace(allowed, kinds=kinds), scenario, may_skip_rules=may_skip_rules)
-        return cls(allowed, kinds, has_plan, only_after_events, draws(_SPACING_DIVISORS), timing)
+        return cls(allowed, kinds, due_kinds, has_plan, only_after_events, draws(_SPACING_DIVISORS), timing)
 
     def start(
         self, draws: Draws, run: Simulation, last_ns: int, name_leader: Callable[[], str | None] | None
@@ -91,7 +110,7 @@ class Policy(NamedTuple):
         if not self.kinds:
             injector = ScriptedInjector(run)
         elif self.has_plan:
-            injector = Nemesis(run, draws, PropertySubject(run, self.allowed, last_ns, name_leader))
+            injector = Nemesis(run, draws, PropertySubject(run, self.allowed, last_ns, name_leader, self.due_kinds))
         elif only_after_events:
             injector = AfterEventsInjector(run, self.allowed, pace)
         else:

@@ -10,8 +10,8 @@ from typing import Final
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.search.nemesis.leaders import Leaders
-from simharness.search.nemesis.nemesis import MessageCounts, Moment
 from simharness.search.nemesis.plans import Cue, Window
+from simharness.search.nemesis.subject import MessageCounts, Moment
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.triggers import After
@@ -30,12 +30,19 @@ class PropertySubject:
         allowed: The property's faults.
         last_ns: No fault begins at this time or later.
         name_leader: Calls the user's function that names the leader. None to guess it.
+        due_kinds: As in `Window`.
     """
 
     is_working = True
+    served_ns = 0
 
     def __init__(
-        self, run: Simulation, allowed: Faults, last_ns: int, name_leader: Callable[[], str | None] | None
+        self,
+        run: Simulation,
+        allowed: Faults,
+        last_ns: int,
+        name_leader: Callable[[], str | None] | None,
+        due_kinds: tuple[str, ...] = (),
     ) -> None:
         assert run.delays is not None
         self._run = run
@@ -51,6 +58,7 @@ class PropertySubject:
             last_ns=last_ns,
             max_steps=_MAX_STEPS,
             has_listed_faults=False,
+            due_kinds=due_kinds,
         )
         self._message_counts = MessageCounts()
         self._deliveries_read = 0

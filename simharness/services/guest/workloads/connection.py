@@ -118,7 +118,7 @@ class Connection:
     Args:
         client_class: Creates the instances.
         member: The host name that they get.
-        timeout_seconds: The limit for each call, and for creating an instance.
+        timeout_seconds: The limit for each call, and for creating an instance. It may be changed later.
         on_late_error: Receives an error that `ends_test`, if an abandoned instance raises one.
     """
 
@@ -131,7 +131,9 @@ class Connection:
     ) -> None:
         self.client_class = client_class
         self.member = member
-        self._timeout_seconds = timeout_seconds
+        self.timeout_seconds = timeout_seconds
+        self.timeouts = 0
+        """How many calls have not returned in time."""
         self._on_late_error = on_late_error
         self._executor: _PlainThread | _Tasks | None = None
         """None until the first call, and after `close`."""
@@ -187,14 +189,16 @@ class Connection:
     def _run(self, function: Callable[[], Any], undo: Callable[[], Any] | None = None) -> Any:
         assert self._executor is not None
         future = self._executor.submit(function)
-        wait([future], self._timeout_seconds)
+        timeout_seconds = self.timeout_seconds
+        wait([future], timeout_seconds)
         error: BaseException | None
         if not future.done():
             self._executor.interrupt()
             future.add_done_callback(self._check_late)
             if undo is not None:
                 self._executor.submit(partial(_undo_late_result, future, undo)).add_done_callback(self._check_late)
-            error = TimeoutError(f"no result in {self._timeout_seconds} s")
+            error = TimeoutError(f"no result in {timeout_seconds:g} s")
+            self.timeouts += 1
         elif (error := future.exception()) is None:
             return future.result()
         if ends_test(error):

@@ -1,7 +1,8 @@
 """The five phases of `world.check_workload`.
 
 1. **Warm-up.** Without faults, each call must succeed once, and each member must answer the final reads. So a mistake
-   in the client class is reported as such, and is not taken for the effect of a fault.
+   in the client class is reported as such, and is not taken for the effect of a fault. In an example with an *old
+   start*, the clients then work for minutes.
 2. **Faults.** The clients work concurrently, until the faults have ended and the system has had time to recover.
 3. **Final reads** by each client, which are repeated until its member is up to date.
 4. **Judgement** of the whole history.
@@ -28,6 +29,7 @@ from simharness.processes.guest.unmocked import sleep
 from simharness.processes.shared.frames import CodeOrigin, failing_line, lines_of
 from simharness.services.guest.attempts import growing_pauses
 from simharness.services.guest.fault_block import FaultBlock
+from simharness.services.guest.peer_channel import call as call_orchestrator
 from simharness.services.guest.peer_channel import record
 from simharness.services.guest.readiness import ServiceNotReadyError
 from simharness.services.guest.rejections import NothingToJudge, raise_first, rejection_of
@@ -38,16 +40,21 @@ from simharness.services.guest.workloads.leader_claims import LeaderClaims
 from simharness.services.guest.workloads.recording_client import Recorder, RecordingClient
 from simharness.services.guest.workloads.settings import WorkloadSettings
 from simharness.services.guest.workloads.workload import Workload, violation
+from simharness.services.shared.service_table import round_ns_for
+from simharness.services.shared.world_requests import AwaitEndOfWork, ExampleInputs
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import Operation
 from simharness.simulator.hosts.external import WORKLOAD_FAILED
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
-from simharness.support.units import NS_PER_MS, NS_PER_S
+from simharness.support.units import NS_PER_S
 
-_ROUND_NS: Final = 500 * NS_PER_MS
-_ROUNDS_AT_FULL_RATE: Final = 20
-"""Later rounds get longer in proportion to the elapsed time, so that a long outage does not cost thousands of operations."""
+_DEFAULT_SECONDS: Final = 4
+"""How long faults may begin, if neither the test nor the scenario says so."""
+_DEFAULT_TIMEOUT_SECONDS: Final = 5
+_AGEING_ROUND_NS: Final = 3 * NS_PER_S
+_TAIL_DIVISOR: Final = 20
+"""Once no new fault begins, rounds get longer in proportion to the time, so that a long outage stays cheap."""
 _MAX_STEPS_PER_ROUND: Final = 3
 _SLOW_RECOVERY_ADVICE: Final = "If the system only needs longer, raise `recovery_seconds`"
 _FOLLOWER_ADVICE: Final = "If only the leader accepts this call, pass `followers_write=False`"
@@ -56,7 +63,9 @@ _FOLLOWER_ADVICE: Final = "If only the leader accepts this call, pass `followers
 class WorkloadRun:
     """One run of a workload. Call `check` once."""
 
-    def __init__(self, workload: object, client: Callable[[str], Any], settings: WorkloadSettings) -> None:
+    def __init__(
+        self, workload: object, client: Callable[[str], Any], settings: WorkloadSettings, inputs: ExampleInputs
+    ) -> None:
         if not isinstance(workload, Workload):
             rule = f"must be an instance of a workload, such as `sim.workloads.Register()`, not {shown(workload)}"
             raise ArgumentError(f"{WHERE}(workload)", rule)
@@ -65,18 +74,22 @@ class WorkloadRun:
         self._workload = workload
         self._client_class = client_class = ClientClass(client, workload.calls)
         self._settings = settings
+        self._inputs = inputs
+        self._timeout_seconds = settings.timeout_seconds or _DEFAULT_TIMEOUT_SECONDS
         self._recorder = Recorder()
         self._errors: list[BaseException] = []
         """The errors of other threads that must end the test."""
         self._connections: list[Connection] = []
         members = settings.members
-        connections = [self._connect(member) for member in islice(cycle(members), settings.clients)]
-        self._clients = [
-            RecordingClient(f"c{number}", each, self._recorder) for number, each in enumerate(connections, 1)
-        ]
+        self._clients: dict[RecordingClient, Connection] = {}
+        for number, member in enumerate(islice(cycle(members), settings.clients), 1):
+            connection = self._connect(member)
+            self._clients[RecordingClient(f"c{number}", connection, self._recorder)] = connection
         self._leader_claims = LeaderClaims()
         self._leader_connections = [self._connect(member) for member in members if client_class.has(IS_LEADER)]
         self._is_stopped = threading.Event()
+        self._is_work_over = threading.Event()
+        """Set when no new fault begins, and when the clients stop."""
 
     def check(self, faults: object) -> None:
         """Run all phases, and raise if the example does not pass.
@@ -91,6 +104,8 @@ class WorkloadRun:
             rule = f"must be a context manager, such as `world.faults(sim.fault.Partition)`, not {shown(faults)}"
             raise ArgumentError(f"{WHERE}(faults)", rule)
         self._warm_up()
+        if self._inputs.pace.age_ns:
+            self._age(self._inputs.pace.age_ns)
         warm_up_count = len(self._recorder.operations)
         self._work_during(faults)
         during_faults = self._recorder.operations[warm_up_count:]
@@ -103,7 +118,7 @@ class WorkloadRun:
             self._check_availability(tried_calls, since=warm_up_count + len(during_faults))
         finally:
             closing = [connection.close() for connection in self._connections]
-            wait(filter(None, closing), self._settings.timeout_seconds)
+            wait(filter(None, closing), self._timeout_seconds)
         raise_first(self._errors)
 
         if missing := [call for call in self._missing_calls(during_faults) if call in tried_calls]:
@@ -113,7 +128,7 @@ class WorkloadRun:
             raise AssertionError(str(judgement))
 
     def _connect(self, member: str) -> Connection:
-        connection = Connection(self._client_class, member, self._settings.timeout_seconds, self._errors.append)
+        connection = Connection(self._client_class, member, self._timeout_seconds, self._errors.append)
         self._connections.append(connection)
         return connection
 
@@ -126,6 +141,7 @@ class WorkloadRun:
             except BaseException as error:  # noqa: BLE001  # `raise_first` raises it again
                 self._errors.append(error)
                 self._is_stopped.set()
+                self._is_work_over.set()
 
         thread = threading.Thread(target=run, name="workload", daemon=True)
         thread.start()
@@ -203,33 +219,67 @@ class WorkloadRun:
             return f"no `{call}` has succeeded {when}. The last error: {error} (at {member})"
         return f"the workload has not called `{call}` {when}"
 
+    def _age(self, age_ns: int) -> None:
+        """Work without faults, at a low rate."""
+        began_ns = time.monotonic_ns()
+        actions = [partial(self._take_steps, client) for client in self._clients]
+        threads = [self._start(self._repeat_in_rounds, action, began_ns, _AGEING_ROUND_NS) for action in actions]
+        self._is_stopped.wait(age_ns / NS_PER_S)
+        self._is_stopped.set()
+        self._join(threads)
+        self._is_stopped.clear()
+
     # --- the faults ------------------------------------------------------------------------------------------------
 
     def _work_during(self, faults: AbstractContextManager[object]) -> None:
-        if self._leader_connections and isinstance(faults, FaultBlock):
-            faults.expect_named_leader()
+        pace = self._inputs.pace
+        if isinstance(faults, FaultBlock):
+            faults.expect_workload(self._settings.seconds)
+            if self._leader_connections:
+                faults.expect_named_leader()
+        if pace.timeout_ns and self._settings.timeout_seconds is None:
+            self._set_timeouts(min(self._timeout_seconds, pace.timeout_ns / NS_PER_S))
         actions = [partial(self._take_steps, client) for client in self._clients]
         actions += [partial(self._leader_claims.ask, connection) for connection in self._leader_connections]
+        round_ns = pace.round_ns or round_ns_for(round((self._settings.seconds or 0) * NS_PER_S))
         threads = []
         try:
             with faults:  # its exit waits for the recovery, while the clients continue
                 began_ns = time.monotonic_ns()
-                threads = [self._start(self._repeat_in_rounds, action, began_ns) for action in actions]
-                self._is_stopped.wait(self._settings.seconds)
+                threads = [self._start(self._repeat_in_rounds, action, began_ns, round_ns) for action in actions]
+                self._await_end_of_work()
         finally:
             self._is_stopped.set()
             raise_first(self._errors)  # a client's error must not be hidden by one of the block
         self._join(threads)
+        self._set_timeouts(self._timeout_seconds)
 
-    def _repeat_in_rounds(self, action: Callable[[], None], began_ns: int) -> None:
-        """Call `action` at the start of each round, until the faults are over. Skip the rounds that a slow call misses."""
+    def _set_timeouts(self, seconds: float) -> None:
+        for connection in self._connections:
+            connection.timeout_seconds = seconds
+
+    def _await_end_of_work(self) -> None:
+        def ask() -> None:
+            call_orchestrator(AwaitEndOfWork())
+            self._is_work_over.set()
+
+        if self._settings.seconds is None and self._inputs.has_own_length:
+            self._start(ask)
+            self._is_work_over.wait()
+        else:
+            self._is_work_over.wait(self._settings.seconds or _DEFAULT_SECONDS)
+        self._is_work_over.set()
+
+    def _repeat_in_rounds(self, action: Callable[[], None], began_ns: int, round_ns: int) -> None:
+        """Call `action` at the start of each round, until the clients stop. Skip the rounds that a slow call misses."""
         round_start_ns = 0
         while not self._is_stopped.is_set():
             with suppress(NoResultError):
                 action()
             elapsed_ns = time.monotonic_ns() - began_ns
             while round_start_ns <= elapsed_ns:
-                round_start_ns += max(_ROUND_NS, round_start_ns // _ROUNDS_AT_FULL_RATE)
+                slowed_ns = round_start_ns // _TAIL_DIVISOR if self._is_work_over.is_set() else 0
+                round_start_ns += max(round_ns, slowed_ns)
             self._is_stopped.wait((round_start_ns - elapsed_ns) / NS_PER_S)
 
     def _take_steps(self, client: RecordingClient) -> None:
@@ -244,7 +294,12 @@ class WorkloadRun:
         outcomes: dict[str, bool | NoResultError] = {}
 
         def read(client: RecordingClient) -> None:
-            for pause in growing_pauses(self._settings.recovery_seconds):
+            connection = self._clients[client]
+            deadline = time.monotonic() + self._settings.recovery_seconds
+            pauses = growing_pauses(self._settings.recovery_seconds)
+            pause = next(pauses)
+            while True:
+                timeouts = connection.timeouts
                 try:
                     outcomes[client.name] = self._finish(client)
                 except NoResultError as error:
@@ -252,8 +307,18 @@ class WorkloadRun:
                 if outcomes[client.name] is True:
                     return
                 sleep(pause)
+                # Reading all that a long example has written may just take longer. But a long attempt may also
+                # have missed the recovery, so an ordinary attempt follows it, even at the deadline.
+                was_long = connection.timeout_seconds > self._timeout_seconds
+                factor = 2 if connection.timeouts > timeouts else 1
+                longer_seconds = min(factor * connection.timeout_seconds, deadline - time.monotonic())
+                connection.timeout_seconds = max(self._timeout_seconds, longer_seconds)
+                pause = next(pauses, 0)
+                if not (pause or was_long):
+                    return
 
         self._join([self._start(read, client) for client in self._clients])
+        self._set_timeouts(self._timeout_seconds)
         for client in self._clients:
             if isinstance(error := outcomes[client.name], NoResultError):
                 self._fail_to_recover(client.member, f"does not answer the final reads ({error})")

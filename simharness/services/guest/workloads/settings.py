@@ -13,12 +13,12 @@ _MIN_DEFAULT_CLIENTS: Final = 3
 
 
 class WorkloadSettings(NamedTuple):
-    """The options of `world.check_workload`, with their defaults filled in."""
+    """The options of `world.check_workload`, with their defaults filled in. None leaves the choice to the search."""
 
     members: Sequence[str]
     clients: int
-    seconds: float
-    timeout_seconds: float
+    seconds: float | None
+    timeout_seconds: float | None
     recovery_seconds: float
     followers_write: bool
 
@@ -47,6 +47,8 @@ def checked_settings(
         rule = f"must be an integer of at least {len(peers)}, so that each member has a client"
         raise ArgumentError(f"{WHERE}(clients)", rule)
     for name, seconds in durations.items():
+        if seconds is None and name != "recovery_seconds":
+            continue
         if type(seconds) not in (int, float) or not 0 < seconds < math.inf:
             raise ArgumentError(f"{WHERE}({name})", f"must be a positive number, not {shown(seconds)}")
     if not isinstance(followers_write, bool):

@@ -1,0 +1,69 @@
+"""The system under test, as the nemesis sees it.
+
+The nemesis is the same for properties and for service tests. What differs between them is behind a
+`Subject`: where cues come from, who the leader is, and how a fault is written into the scenario.
+"""
+
+from collections import Counter
+from collections.abc import Hashable, Sequence
+from typing import Final, NamedTuple, Protocol
+
+from simharness.search.nemesis.plans import Cue, Window
+from simharness.simulator.scenario.mutations import Mutation
+from simharness.simulator.scenario.triggers import After
+
+_ALWAYS_RARE: Final = 2
+"""The first messages of each kind count as rare too, since a short run has no frequent kinds."""
+
+
+class Moment(NamedTuple):
+    """Something that has just happened, and that an incident may have been waiting for."""
+
+    cue: Cue
+    actor: str | None = None
+    receiver: str | None = None
+    """As in `Role`."""
+    trigger: After | None = None
+    """The event that a saved fault should follow, if that is a better reference than the time."""
+
+
+class Subject(Protocol):
+    """The system under test, as the nemesis sees it."""
+
+    @property
+    def window(self) -> Window | None:
+        """The current window, or None while no fault is allowed. Each window is one object, and gets one plan."""
+
+    @property
+    def servers(self) -> tuple[str, ...]:
+        """The peers that are not clients."""
+
+    @property
+    def leader(self) -> str | None:
+        """The latest known or guessed leader."""
+
+    @property
+    def is_working(self) -> bool:
+        """Whether the workload still runs. Afterwards, a fault needs a `Moment.trigger`."""
+
+    @property
+    def served_ns(self) -> int:
+        """When a workload's latest write was acknowledged. Only a dense window reads it."""
+
+    def advance_once(self, limit_ns: int) -> Sequence[Moment]:
+        """Advance the run a little, at most until `limit_ns`, and return what has happened."""
+
+    def inject(self, mutation: Mutation, trigger: After | None) -> None:
+        """Add a fault or a repair, dated now or later, to the run."""
+
+
+class MessageCounts:
+    """Tells a subject which of its messages are rare: their kind is less frequent than the average kind."""
+
+    def __init__(self) -> None:
+        self._counts: Counter[Hashable] = Counter()
+
+    def add(self, kind: Hashable) -> bool:
+        """Count a message, and return whether its kind is rare."""
+        self._counts[kind] = count = self._counts[kind] + 1
+        return count <= _ALWAYS_RARE or count * len(self._counts) < self._counts.total()

@@ -1,0 +1,112 @@
+"""Plan the examples of a workload: long ones, whose faults fit the time that the system needs for a failover.
+
+The search first measures that time with a *probe*, which isolates the leader. If no successor serves within ten
+seconds, a second probe lasts as long as the test allows. Later examples add their own failovers to the estimate.
+
+Some examples have an *old start*: the clients work for minutes before the faults begin, so that the system
+has snapshots, compactions and periodic syncs behind it. Such examples share their seed, and so one snapshot.
+"""
+
+from statistics import median_low
+from typing import Final
+
+from msgspec.structs import replace
+
+from simharness.processes.outages import MAX_SHORT_NS
+from simharness.services.faults.block_options import longest_ns
+from simharness.services.faults.planned_example import Findings, Isolation, PlanChoices, PlannedExample
+from simharness.services.shared.service_table import WorkloadPace, round_ns_for
+from simharness.support.units import NS_PER_MS, NS_PER_S
+
+_USUAL_FAILOVER_NS: Final = 2 * NS_PER_S
+"""Stands in for the failover of a system that has shown none, such as a single server."""
+_MIN_FAILOVER_NS: Final = NS_PER_S
+_WORK_SECONDS: Final = (4, 8, 12, 16, 20)
+"""The first plans are short, because a shallow bug then shows sooner, and shrinks faster. The last value repeats."""
+_FAILOVERS_PER_EXAMPLE: Final = 4
+"""An example is longer by this many failovers."""
+_MIN_TIMEOUT_NS: Final = NS_PER_S
+_PATIENT_EVERY: Final = 3
+"""In the other plans, clients give up a call early. Otherwise they would all still wait for the old leader, while the new
+one serves."""
+_AGE_NS: Final = 130 * NS_PER_S
+"""Periodic work, such as a sync or a compaction, usually has a period of at most two minutes."""
+_EXAMPLES_PER_OLD_START: Final = 8
+"""After this many, the old start changes whenever their number doubles."""
+_LONG_OUTAGES_SECONDS: Final = (20, 70, 40, 15, 30)
+"""These take turns. The first plan with a long outage may be the only one of its search, but should not be the most expensive."""
+
+
+class WorkloadPlans:
+    """Builds the probes and the plans of one search, from its listed baseline and the findings of that."""
+
+    def __init__(self, baseline: PlannedExample, findings: Findings) -> None:
+        assert findings.outline.workload is not None
+        self._baseline = baseline
+        self._outline = findings.outline
+        self._workload = findings.outline.workload
+        self._limit_ns = max(longest_ns(block, "duration_ms") for block in findings.blocks)
+        self._failovers_ns: list[int] = []
+        self._probes = self._possible_probes(findings)
+        self._old_starts: dict[int, WorkloadPace] = {}
+        """The pace of each old start. It must stay the same, or the examples would differ before their faults."""
+        self._old_count = 0
+        self._long_count = 0
+
+    def _possible_probes(self, findings: Findings) -> list[Isolation]:
+        of_leader = [isolation for isolation in findings.isolations if isolation.near == (self._workload.leader,)]
+        if of_leader and self._limit_ns > MAX_SHORT_NS:
+            return [of_leader[0], of_leader[0]._replace(duration_ns=self._limit_ns)]
+        return of_leader[:1]
+
+    @property
+    def needs_probe(self) -> bool:
+        """Whether no failover is known yet, and a probe is left."""
+        return bool(self._probes) and not self._failovers_ns
+
+    def next_probe(self, own_seed: str) -> PlannedExample:
+        """Return the baseline with its leader isolated."""
+        pace = WorkloadPace(timeout_ns=self._short_timeout_ns(0))
+        return replace(
+            self._baseline, own_seed=own_seed, isolation=self._probes.pop(0), outline=self._outline, pace=pace
+        )
+
+    def learn(self, findings: Findings) -> None:
+        """Take the failovers of an example."""
+        self._failovers_ns += findings.failovers_ns
+
+    def next_plan(self, planned: PlannedExample, *, is_old: bool, has_long_outage: bool) -> PlannedExample:
+        """Complete an example that has a plan and its turn."""
+        turn = planned.choices.turn or 0
+        failover_ns = max(_MIN_FAILOVER_NS, median_low(self._failovers_ns or [_USUAL_FAILOVER_NS]))
+        failover_ms = failover_ns // NS_PER_MS
+        long_outage_ns = self._next_long_outage_ns() if has_long_outage else 0
+        seconds = _WORK_SECONDS[min(turn, len(_WORK_SECONDS) - 1)]
+        work_ns = max(seconds * NS_PER_S, long_outage_ns) + _FAILOVERS_PER_EXAMPLE * failover_ns // NS_PER_S * NS_PER_S
+        is_patient = turn % _PATIENT_EVERY == _PATIENT_EVERY - 1
+        pace = WorkloadPace(
+            round_ns=round_ns_for(self._workload.work_ns or work_ns),
+            timeout_ns=0 if is_patient and not is_old else self._short_timeout_ns(failover_ms * NS_PER_MS),
+        )
+        if is_old:
+            number = (self._old_count // _EXAMPLES_PER_OLD_START).bit_length()
+            self._old_count += 1
+            pace = self._old_starts.setdefault(number, replace(pace, age_ns=_AGE_NS))
+            planned = replace(planned, draw_seed=f"{self._baseline.draw_seed} old {number}", start=self._baseline.start)
+        return replace(
+            planned,
+            choices=PlanChoices(turn, failover_ms, long_outage_ns // NS_PER_MS),
+            pace=replace(pace, work_ns=0 if self._workload.work_ns else work_ns),
+        )
+
+    def _next_long_outage_ns(self) -> int:
+        """Return the next of the usual lengths. The longest stands for the test's limit, even a higher one."""
+        seconds = _LONG_OUTAGES_SECONDS[self._long_count % len(_LONG_OUTAGES_SECONDS)]
+        self._long_count += 1
+        if seconds == max(_LONG_OUTAGES_SECONDS):
+            return self._limit_ns
+        return min(self._limit_ns, seconds * NS_PER_S)
+
+    def _short_timeout_ns(self, failover_ns: int) -> int:
+        """Return a timeout that frees the clients during a failover, but that the calls of a healthy system keep."""
+        return max(_MIN_TIMEOUT_NS, failover_ns // 2, 2 * self._workload.slowest_call_ns) // NS_PER_MS * NS_PER_MS
