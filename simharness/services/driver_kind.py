@@ -9,6 +9,7 @@ from simharness.processes.faults.delays import Stall
 from simharness.processes.shared.interactions import Site, site_of
 from simharness.processes.shared.service_events import FAULTS_BEGAN, TEST_PEER, TEST_REJECTED, Rejection
 from simharness.services.faults.fault_blocks import forbidden_faults
+from simharness.services.faults.shorter_workloads import landmarks_of, with_less_work, without_old_start
 from simharness.services.goals import GOAL_MESSAGES
 from simharness.services.scenario_file.reader import complete_test_peer, read_test
 from simharness.services.scenario_file.runner_settings import is_test_peer, without_runner
@@ -50,6 +51,9 @@ class _ServiceDriverKind(DriverKind):
     peer_config = staticmethod(complete_test_peer)
     read = staticmethod(read_test)
     forbidden_faults = staticmethod(forbidden_faults)
+    landmarks = staticmethod(landmarks_of)
+    with_simpler_start = staticmethod(without_old_start)
+    with_less_work = staticmethod(with_less_work)
 
     def write(self, scenario: Scenario) -> tuple[dict[str, Any], tuple[PeerDecl, ...]]:
         test = table_of(scenario)

@@ -7,6 +7,8 @@ instead of real time makes the abort reproducible on any machine.
 Importing a large package takes tens of thousands of calls, mostly clock reads for Python's import
 locks. Each module that is loaded therefore pays for a fixed number of calls. Exempting all calls
 during an import would hide a loop at the top level of a module.
+
+Copying a database takes as many calls as a flood. So the bytes of large packets pay for calls too, up to a limit.
 """
 
 from collections import Counter
@@ -28,6 +30,11 @@ _CALLS_PER_MODULE: Final = 100
 """The calls that do not count when a module is loaded. The average module of PyTorch takes about 30."""
 _MAX_FREE_LOADS: Final = 32
 """How often a module may be loaded for free. That suits a pool of workers, and still stops a restart loop."""
+_MIN_BULK_BYTES: Final = 1_024
+"""The size from which a packet counts as part of a transfer."""
+_BULK_BYTES_PER_CALL: Final = 128
+_MAX_BULK_BYTES: Final = 256 << 20
+"""The bytes that pay for calls, since the peer's start. A flood of large messages still ends."""
 _MAX_CALLS_PER_PACKET: Final = 100
 """A busy peer that makes more calls than this for each packet is not busy because of the packets."""
 
@@ -41,6 +48,7 @@ class Workload:
         """The calls in the bucket, scaled by `_DRAIN_S * NS_PER_S` so that draining needs no rounding."""
         self._last_turn_ns = 0
         self._loads_by_module: Counter[bytes] = Counter()
+        self._bulk_bytes_left = _MAX_BULK_BYTES
         self.calls = 0
         """All calls so far, including those of imports."""
         self.busy_since_ns = 0
@@ -72,10 +80,12 @@ class Workload:
 
     def add_packets(self, received: Iterable[tuple[str, bytes]], sent: Iterable[tuple[str, bytes]]) -> None:
         """Count the packets of the latest turn, each given with the peer at its other end."""
-        for sender, _ in received:
-            self.received[sender] += 1
-        for receiver, _ in sent:
-            self.sent[receiver] += 1
+        for counts, packets in ((self.received, received), (self.sent, sent)):
+            for peer, data in packets:
+                counts[peer] += 1
+                if _MIN_BULK_BYTES <= len(data) <= self._bulk_bytes_left:
+                    self._bulk_bytes_left -= len(data)
+                    self._level -= len(data) // _BULK_BYTES_PER_CALL * _DRAIN_S * NS_PER_S
 
     @property
     def is_flood(self) -> bool:

@@ -193,7 +193,7 @@ _HITS_SUCCESSOR: Final = (False, True)
 _FAILOVER_PERCENT: Final = 70
 """About this share of the leader's outage passes until it has a successor."""
 _HAS_NOISE: Final = (True, True, True, False)
-_NOISE_LENGTH_MS: Final = 1_000
+_NOISE_LENGTH_MS: Final = 500
 _NOISE_INCIDENTS: Final = 24
 
 

@@ -224,10 +224,12 @@ class Shrinker:
         return [
             self._as_pass(lambda scenario: passes.without_unused(scenario, self.failure.applied or scenario.triggered)),
             lambda: self.best.origin.with_fewer_steps(self.best.scenario),
+            self._as_short_pass(self._until_violation),
             self._as_pass(passes.without_series),
-            self._as_plan_pass(plan_steps.with_first_steps),
+            self._as_short_pass(plan_steps.with_first_steps),
+            self._as_pass(lambda scenario: driver_kind().with_simpler_start(scenario) if scenario.test else ()),
             self._as_plan_pass(plan_steps.with_last_steps),
-            self._as_plan_pass(lambda scenario, steps: self.best.origin.with_last_steps_moved(scenario, steps)),  # noqa: PLW0108  # the origin changes
+            self._as_short_pass(lambda scenario, steps: self.best.origin.with_last_steps_moved(scenario, steps)),  # noqa: PLW0108  # the origin changes
             self._as_plan_pass(plan_steps.without_steps),
             self._as_plan_pass(plan_steps.with_smaller_steps),
             self._as_pass(lambda scenario: random_faults.with_single_faults(scenario, self.failure)),
@@ -266,6 +268,22 @@ class Shrinker:
     def _as_plan_pass(self, edit: Callable[[Scenario, tuple[PlanStep, ...]], Iterable[Scenario]]) -> _Pass:
         """Like `_as_pass`, for an edit that also takes the steps of the scenario's plan."""
         return self._as_pass(lambda scenario: edit(scenario, self._plan_steps))
+
+    def _as_short_pass(self, edit: Callable[[Scenario, tuple[PlanStep, ...]], Iterable[Scenario]]) -> _Pass:
+        """Like `_as_plan_pass`, but a service test then ends soon after its last fault."""
+        return self._as_plan_pass(lambda scenario, steps: map(self._with_less_work, edit(scenario, steps)))
+
+    def _with_less_work(self, scenario: Scenario) -> Scenario:
+        if scenario.test is None:
+            return scenario
+        return driver_kind().with_less_work(scenario, dict(self.failure.aimed), self.failure.landmarks)
+
+    def _until_violation(self, scenario: Scenario, _steps: tuple[PlanStep, ...]) -> Iterator[Scenario]:
+        """Remove the faults that began after the violation. If there are none, the test may still get shorter."""
+        shown_ns = self.failure.landmarks.shown_ns
+        late = [entry for entry, fault in self.failure.aimed if shown_ns is not None and fault.at_ns > shown_ns]
+        faults = faults_of(scenario)
+        yield passes.without(scenario, [fault for fault in passes.removable(scenario) if faults[fault[0]] in late])
 
     def _escape_local_minimum(self, removals: Sequence[_Pass]) -> None:
         """Try the expensive passes, and repeat the cheap `removals` after each success."""

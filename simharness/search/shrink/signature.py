@@ -34,7 +34,7 @@ from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits, Termin
 from simharness.simulator.engine.records import EventRecord, Record, SnapshotRecord
 from simharness.simulator.hosts.external import PROGRAM_FAILED
 from simharness.simulator.hosts.kind import KindRegistry
-from simharness.simulator.plugins.driver_kind import driver_kind
+from simharness.simulator.plugins.driver_kind import Landmarks, driver_kind
 from simharness.simulator.rng.streams import RedrawnRoot
 from simharness.simulator.run import engine_for
 from simharness.simulator.scenario.assertions import Assertion, Verdict
@@ -102,6 +102,7 @@ class Reproduction(NamedTuple):
     """Whether a fault has occurred that the scenario's test does not allow."""
     label: str = ""
     """Its name in the header of a file; see `failure_label`."""
+    landmarks: Landmarks = Landmarks()
 
 
 def failure_label(verdict: Verdict, program_failure: Mapping[str, Any] | None = None) -> str:
@@ -203,6 +204,7 @@ def first_failure(
             strikes=tuple(watcher.strikes),
             label=abort_label(abort, scenario),
             has_forbidden_fault=watcher.has_forbidden_fault(at_ns),
+            landmarks=watcher.landmarks(),
         )
     return _first_failed_assertion(scenario, watcher, engine, end)
 
@@ -241,6 +243,7 @@ def _first_failed_assertion(
         identity=identity_of(assertion, scenario),
         has_forbidden_fault=watcher.has_forbidden_fault(end.at_ns),
         label=label,
+        landmarks=watcher.landmarks(),
     )
 
 
@@ -284,6 +287,10 @@ class _FailureWatcher:
         """Tell whether a fault has occurred that the scenario's test does not allow."""
         scenario = self._scenario
         return scenario.test is not None and any(driver_kind().forbidden_faults(scenario, self._test_events, end_ns))
+
+    def landmarks(self) -> Landmarks:
+        """Return the landmarks of a service test's run."""
+        return Landmarks() if self._scenario.test is None else driver_kind().landmarks(self._test_events)
 
     def all_final(self, now_ns: int) -> bool:
         """Tell the engine whether it may stop, which is once an assertion has failed.

@@ -21,7 +21,7 @@ from simharness.support.units import NS_PER_MS, NS_PER_S
 _USUAL_FAILOVER_NS: Final = 2 * NS_PER_S
 """Stands in for the failover of a system that has shown none, such as a single server."""
 _MIN_FAILOVER_NS: Final = NS_PER_S
-_WORK_SECONDS: Final = (4, 8, 12, 16, 20)
+_WORK_SECONDS: Final = (4, 10, 16, 22, 28)
 """The first plans are short, because a shallow bug then shows sooner, and shrinks faster. The last value repeats."""
 _FAILOVERS_PER_EXAMPLE: Final = 4
 """An example is longer by this many failovers."""
@@ -29,6 +29,8 @@ _MIN_TIMEOUT_NS: Final = NS_PER_S
 _PATIENT_EVERY: Final = 3
 """In the other plans, clients give up a call early. Otherwise they would all still wait for the old leader, while the new
 one serves."""
+_ROUND_FACTORS: Final = (1, 2)
+"""Every other plan has half as many steps, which take most of the CPU time."""
 _AGE_NS: Final = 130 * NS_PER_S
 """Periodic work, such as a sync or a compaction, usually has a period of at most two minutes."""
 _EXAMPLES_PER_OLD_START: Final = 8
@@ -85,7 +87,7 @@ class WorkloadPlans:
         work_ns = max(seconds * NS_PER_S, long_outage_ns) + _FAILOVERS_PER_EXAMPLE * failover_ns // NS_PER_S * NS_PER_S
         is_patient = turn % _PATIENT_EVERY == _PATIENT_EVERY - 1
         pace = WorkloadPace(
-            round_ns=round_ns_for(self._workload.work_ns or work_ns),
+            round_ns=round_ns_for(self._workload.work_ns or work_ns) * _ROUND_FACTORS[turn % len(_ROUND_FACTORS)],
             timeout_ns=0 if is_patient and not is_old else self._short_timeout_ns(failover_ms * NS_PER_MS),
         )
         if is_old:

@@ -8,7 +8,7 @@ controls the run on behalf of a test function: it starts and stops peers, may in
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import cache
-from typing import TYPE_CHECKING, Any, Protocol, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, cast
 
 import msgspec
 
@@ -23,8 +23,17 @@ from simharness.support.errors import InputError
 if TYPE_CHECKING:  # `simharness check` does not import the engine
     from simharness.simulator.engine.engine import Engine
     from simharness.simulator.engine.execution import Limits
-    from simharness.simulator.engine.records import Record
+    from simharness.simulator.engine.records import EventRecord, Record
     from simharness.simulator.rng.streams import RedrawnRoot
+
+
+class Landmarks(NamedTuple):
+    """The times of a failed run that help to shorten it."""
+
+    began_ns: int = 0
+    """When the test began to allow faults."""
+    shown_ns: int | None = None
+    """When the violation was complete, if the test has noticed it only later."""
 
 
 class Driver(Protocol):
@@ -98,6 +107,18 @@ class DriverKind(ABC):
     @abstractmethod
     def with_simpler_sites(self, scenario: Scenario) -> Iterable[Scenario]:
         """Propose variants to the shrinker in which some faults follow sites of a lower `complexity`."""
+
+    @abstractmethod
+    def landmarks(self, events: Sequence["EventRecord"]) -> Landmarks:
+        """Read the events of a failed run."""
+
+    @abstractmethod
+    def with_simpler_start(self, scenario: Scenario) -> Iterable[Scenario]:
+        """Propose variants to the shrinker in which less happens before the faults."""
+
+    @abstractmethod
+    def with_less_work(self, scenario: Scenario, aimed: Mapping[Triggered, Mutation], landmarks: Landmarks) -> Scenario:
+        """Let the test end soon after its last fault, if the table sets its length. The times come from a similar run."""
 
     @abstractmethod
     def fault_sites(self, scenario: Scenario) -> tuple[Hashable, ...]:
