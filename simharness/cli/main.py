@@ -21,6 +21,7 @@ from simharness.simulator.plugins.plugin import Subcommand
 from simharness.simulator.plugins.registry import extension_plugins, names, plugin_with
 from simharness.support import own_package
 from simharness.support.errors import EngineAbort, InputError, OperationalError, RefusedError
+from simharness.support.forced_exit import ForcedExit
 from simharness.support.interrupts import notes_of
 from simharness.support.process_state import ended_by_signals
 from simharness.support.safe_repr import describe_exception, is_under_test, printable, responsible_frame
@@ -214,10 +215,10 @@ def _run_command(argv: Sequence[str]) -> int:
         return PASSED
     if args.runs_project_code:
         sys.path[:0] = [folder for folder in pytest_pythonpath() if folder not in sys.path]
-    with ended_by_signals():
+    with ForcedExit(INTERRUPTED), ended_by_signals():
         try:
             code: int = args.run(args)
-        except KeyboardInterrupt as interrupt:  # caught inside the block, where a second signal is still ignored
+        except KeyboardInterrupt as interrupt:  # caught inside the block, where a second signal cannot raise
             print_error("\n".join(["interrupted", *notes_of(interrupt)]))
             return INTERRUPTED
         return code

@@ -190,6 +190,13 @@ def check_cold(example: Example, kinds: KindRegistry, test_id: str) -> Failure |
     return divergence_failure(run.scenario, tuple(difference.splitlines()), test_id=test_id)
 
 
+@using_snapshots()
+def digest_from_snapshot(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> str | None:
+    """Run a scenario with snapshots, and return its digest. An aborted run has none."""
+    run = simulate(scenario, kinds, catch_abort=True, limits=limits)
+    return run.digest if run.abort is None else None
+
+
 def _compare_branched_with_cold(example: Example, kinds: KindRegistry, test_id: str) -> Failure | None:
     """Return a failure if a cold run differs. A second cold run decides whether the snapshot is to blame."""
     scenario = example.run.scenario

@@ -291,6 +291,10 @@ def test_strategies_without_a_value_are_refused(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_a_search_that_rejects_each_example_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("simharness.services.search._MAX_REJECTED", 2)
-    with pytest.raises(sim.errors.InputError, match="rejected 2 of 2 examples"):
-        cases.rejects_all()
+    monkeypatch.setattr("simharness.services.search._MIN_REJECTED", 2)
+    monkeypatch.setattr("simharness.services.search._EARLY_REJECTED_FACTOR", 2)
+    with session_options.using(Options(examples=1)):
+        with pytest.raises(sim.errors.InputError, match="rejected 4 of 4 examples"):
+            cases.rejects_all()
+        with pytest.raises(sim.errors.InputError, match="rejected 2 of 2 examples"):
+            cases.rejects_after_its_faults()

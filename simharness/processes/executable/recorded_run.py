@@ -16,7 +16,7 @@ from simharness.processes.tracer.shared.client import TracerClient, TracerMessag
 from simharness.processes.tracer.shared.protocol import Reply
 from simharness.support.run_context.recording import NotRecordedError, Recording
 
-_MAX_BYTES: Final = 64 << 20
+_MAX_BYTES: Final = 256 << 20
 _STEP_BYTES: Final = 160
 """The estimated memory overhead of a step."""
 _encode_sorted = msgspec.msgpack.Encoder(order="deterministic").encode

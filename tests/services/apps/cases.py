@@ -301,6 +301,13 @@ def rejects_all(world):
 
 
 @sim.test(ONE)
+def rejects_after_its_faults(world):
+    with world.faults():
+        pass
+    assume(False)
+
+
+@sim.test(ONE)
 def sends_one_request(world):
     with world.faults():
         get()
