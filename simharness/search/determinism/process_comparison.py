@@ -39,8 +39,8 @@ from simharness.support.worker_process import HASH_SEED, WorkerProcess, WorkerSe
 
 _HASH_SEED_BATCHES: Final = tuple(range(first, first + 4) for first in range(1, 17, 4))
 """Hash seeds 1 to 16, in batches that run in parallel. Fixed seeds make the result reproducible."""
-_TIMEOUT_S: Final = 120
-"""Give up on the comparison after this long. Real servers take half a minute to start on one core."""
+_TIMEOUT_S: Final = 600
+"""Give up on the comparison after this long. A cluster that copies its database takes minutes to start on one core."""
 _SET_ORDER_CAUSE: Final = (
     f"a host depends on the order of a set, or on hash(). Sort the set, or set {HASH_SEED} for each command"
 )

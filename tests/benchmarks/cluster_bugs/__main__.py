@@ -1,17 +1,19 @@
-"""How soon a search finds public bugs of etcd, Sentinel and ZooKeeper, and how far it shrinks them.
+"""How soon a search finds public bugs of replicated systems, and how far it shrinks them.
 
-`python -m tests.benchmarks.cluster_bugs [--seeds N...] [TEST...]` prints a row for each test and seed. A test is a name in
-`project/`, or the path of another test file. The old versions of etcd must be in the folders `$ETCD_VERSIONS/etcd-VERSION`,
-as the job `cluster_bugs` of `.ci/on_demand` installs them. CPU time covers all processes until the first failure is saved.
-The exit code is 1 if no seed finds the bug of a test.
+`python -m tests.benchmarks.cluster_bugs [--seeds N...] BUG...` prints a row for each bug and seed. A bug is a folder such as
+`known/sentinel`, or a whole group:
+
+- `known`: the bugs that we knew when we chose the weights of the nemesis;
+- `tuning`: bugs that may be used to improve the search;
+- `sealed`: bugs that measure it. Do not read or run them while you work on the search.
+
+A search goes on after a failure with another symptom. Its CPU time covers all processes until the bug's report is saved.
+With `--shrink`, it ends at its first failure, and shrinks that. The exit code is 1 if no seed finds one of the `known` bugs.
 """
 
 import argparse
-import json
-import subprocess
+import re
 import sys
-import tempfile
-import time
 from collections.abc import Sequence
 from contextlib import chdir
 from pathlib import Path
@@ -22,17 +24,11 @@ from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario.scenario import faults_of
 from simharness.simulator.scenario.triggers import mutation_of
 from simharness.simulator.scenario_files.loader import load
-from tests.benchmarks.measuring import cpu_clock
+from tests.benchmarks.cluster_bugs.bugs import GROUPS, HERE, bug_folders, read_bug
+from tests.benchmarks.cluster_bugs.searches import Search, add_options, search
 
-PROJECT: Final = Path(__file__).with_name("project")
-TESTS: Final = {
-    "etcd_11456": "test_old_etcd.py::test_a_lock_has_a_fencing_token",
-    "etcd_14370": "test_old_etcd.py::test_one_old_member",
-    "sentinel": "test_sentinel.py::test_set",
-    "zookeeper_1675": "test_zookeeper.py::test_register",
-}
-_POLL_SECONDS: Final = 0.5
 _MANY_EXAMPLES: Final = 100_000
+_MAX_HEADLINE: Final = 120
 
 
 class Result(NamedTuple):
@@ -40,54 +36,70 @@ class Result(NamedTuple):
     description: str
 
 
-def search(target: str, seed: int, options: argparse.Namespace) -> Result:
-    """Run one search in an empty directory."""
-    command = [sys.executable, "-m", "pytest", "-x", "-p", "no:cacheprovider", target, f"--hypothesis-seed={seed}"]
-    command += [f"--sim-examples={_MANY_EXAMPLES}", "--sim-json=result.json", "--rootdir=.", *options.pytest]
-    with tempfile.TemporaryDirectory() as directory, Path(directory, "output").open("w") as output:
-        folder = Path(directory)
-        with subprocess.Popen(command, cwd=folder, stdout=output, stderr=output) as run, cpu_clock(run.pid) as clock:
-            while run.poll() is None and not _saved_failures(folder) and clock() < options.cpu_minutes * 60:
-                time.sleep(_POLL_SECONDS)
-            seconds = clock()
-            if not _saved_failures(folder):
-                run.terminate()  # a background job may ignore SIGINT
-        if not folder.joinpath("result.json").exists():
-            sys.exit(f"{folder.joinpath('output').read_text()}\n{target}: pytest wrote no result")
-        (result,) = json.loads(folder.joinpath("result.json").read_text())["searches"]
-        cost = f"{result['examples']} examples, {seconds:.0f} CPU s"
-        if not result["failures"]:
-            return Result(is_found=False, description=f"nothing in {cost}")
-        with chdir(folder):  # the file's paths are relative to the directory of its search
-            scenario = load(str(_saved_failures(folder)[0]), Kinds()).scenario
-        faults = [mutation_of(faults_of(scenario)[indices[0]]) for indices in faults_with_ends(scenario)]
-        kinds = [fault.kind for fault in faults if not fault.is_end(scenario)]
-        headline = result["failures"][0]["headline"][:100]
-        return Result(is_found=True, description=f"found in {cost}; shrunk to {', '.join(kinds)}; {headline}")
+def search_for(folder: Path, seed: int, options: argparse.Namespace) -> Result:
+    """Run one search for a bug."""
+    bug = read_bug(folder)
+    version = bug.fixed if options.fixed else bug.buggy
+    if version is None:
+        return Result(is_found=False, description="no fixed version installs")
+    words = [bug.test or "test_bug.py", f"--hypothesis-seed={seed}", f"--sim-examples={_MANY_EXAMPLES}"]
+    words += ["-x"] if options.shrink else ["--sim-keep-going", "--sim-shrink-seconds=0"]
+    with search(f"{folder.name}-{seed}", HERE / "project" if bug.test else folder, version, words, options) as running:
+
+        def hits() -> list[Path]:
+            return [failure for failure in running.failures() if re.search(bug.pattern, _report_of(failure))]
+
+        running.wait_for(running.failures if options.shrink else hits, options.cpu_minutes)
+        seconds = running.cpu_seconds()
+        is_found = bool(hits())
+        result = running.finish(at_once=not (is_found and options.shrink))
+        description = f"{'found' if is_found else 'missed'} in {result['examples']} examples, {seconds:.0f} CPU s"
+        if is_found and options.shrink:
+            description += f"; shrunk to {_faults_of(running)} in {running.cpu_seconds() - seconds:.0f} CPU s"
+        headlines = [failure["headline"][:_MAX_HEADLINE] for failure in result["failures"]]
+        return Result(is_found, "\n    ".join([description, *headlines]))
 
 
-def _saved_failures(folder: Path) -> list[Path]:
-    return sorted(folder.glob(".simharness/failures/*/scenario.toml"))
+def _report_of(failure: Path) -> str:
+    try:
+        return failure.joinpath("report.md").read_text()
+    except FileNotFoundError:  # the search has just withdrawn a duplicate
+        return ""
+
+
+def _faults_of(finished: Search) -> str:
+    with chdir(finished.folder):  # the file's paths are relative to the directory of its search
+        scenario = load(str(finished.failures()[0] / "scenario.toml"), Kinds()).scenario
+    faults = [mutation_of(faults_of(scenario)[indices[0]]) for indices in faults_with_ends(scenario)]
+    return ", ".join([fault.kind for fault in faults if not fault.is_end(scenario)]) or "no fault"
+
+
+def _folders(name: str) -> list[Path]:
+    folders = bug_folders(name) if name in GROUPS else [HERE / name]
+    if not all(folder.joinpath("bug.toml").exists() for folder in folders):
+        raise argparse.ArgumentTypeError(f"{name} is neither a group nor the folder of a bug")
+    return folders
 
 
 def main(arguments: Sequence[str]) -> int:
     """Print a row for each search, and return the exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks.cluster_bugs", description=__doc__)
-    parser.add_argument("tests", nargs="*", default=list(TESTS), metavar="TEST", help=f"default: {' '.join(TESTS)}")
-    parser.add_argument("--seeds", type=int, nargs="+", default=[1, 2, 3])
-    parser.add_argument("--cpu-minutes", type=float, default=20, help="the limit of each search, without shrinking")
-    parser.add_argument("--pytest", action="append", default=[], metavar="OPTION", help="as in --pytest=--sim-jobs=1")
+    parser.add_argument("bugs", nargs="+", type=_folders, metavar="BUG")
+    parser.add_argument("--cpu-minutes", type=float, default=10, help="the limit of each search, without shrinking")
+    parser.add_argument("--shrink", action="store_true")
+    parser.add_argument("--fixed", action="store_true", help="search the fixed version, as a control")
+    add_options(parser)
     options = parser.parse_args(arguments)
-    missed = set(options.tests)
-    for test in options.tests:
-        target = str(PROJECT / TESTS[test] if test in TESTS else Path(test).resolve())
+    has_missed = False
+    for folder in [folder for folders in options.bugs for folder in folders]:
+        is_found = False
         for seed in options.seeds:
-            result = search(target, seed, options)
-            sys.stdout.write(f"{test}, seed {seed}: {result.description}\n")
+            result = search_for(folder, seed, options)
+            sys.stdout.write(f"{folder.relative_to(HERE)}, seed {seed}: {result.description}\n")
             sys.stdout.flush()
-            if result.is_found:
-                missed.discard(test)
-    return 1 if missed else 0
+            is_found |= result.is_found
+        has_missed |= folder.parent.name == "known" and not (is_found or options.fixed)
+    return 1 if has_missed else 0
 
 
 if __name__ == "__main__":

@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 
 HERE: Final = Path(__file__).parent
+GROUPS: Final = ("known", "tuning", "sealed")
 _INSTALLS: Final = HERE.parents[2] / ".venv-ci" / "cluster_bugs"
 
 
@@ -55,6 +56,13 @@ class Bug(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """How we know that `buggy` has the bug."""
     buggy: Version
     fixed: Version | None = None
+    test: str = ""
+    """A test in `project/`, in place of `test_bug.py`."""
+
+
+def bug_folders(group: str) -> list[Path]:
+    """Return the folders of one of the `GROUPS`."""
+    return sorted(file.parent for file in HERE.glob(f"{group}/*/bug.toml"))
 
 
 def read_bug(folder: Path) -> Bug:

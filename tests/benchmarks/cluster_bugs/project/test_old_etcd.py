@@ -1,24 +1,15 @@
 """Old versions of etcd fail these tests: see its issues 11456 and 14370."""
 
-import os
 import random
 import time
 from base64 import b64encode
-from pathlib import Path
 
 from test_etcd import Etcd
 
 import simharness as sim
 
-VERSIONS = os.environ["ETCD_VERSIONS"]
 
-
-def etcd_system(version, **options):
-    server = Path(VERSIONS, f"etcd-{version}", "bin", "etcd")
-    return sim.system(etcd=sim.etcd(server=server, **options), test={"env": {"ETCD_VERSIONS": VERSIONS}})
-
-
-@sim.test(etcd_system("3.4.16", power_loss=True))
+@sim.test(sim.system(etcd=sim.etcd(power_loss=True)))
 def test_one_old_member(world):
     world.check_workload(sim.workloads.Register(), Etcd)
 
@@ -67,6 +58,6 @@ class LockKeys(sim.workloads.Workload):
         return None
 
 
-@sim.test(etcd_system("3.4.3", replicas=3))
+@sim.test(sim.system(etcd=sim.etcd(replicas=3)))
 def test_a_lock_has_a_fencing_token(world):
     world.check_workload(LockKeys(), EtcdLock, timeout_seconds=10)
