@@ -148,6 +148,8 @@ class Window(NamedTuple):
     """If the window is dense: how long the system takes to replace its leader. Otherwise 0."""
     long_outage_ms: int = 0
     """The duration of an outage in the background, or 0 for none."""
+    has_one_server: bool = False
+    """Whether the window is dense, and its clients talk to a single server."""
     corrupted: Minority = Minority({})
     """Limits the peers whose files are corrupted. The windows of a run share it, because the damage stays."""
     power_groups: Mapping[str, str] = MappingProxyType({})
@@ -168,6 +170,9 @@ _HAS_KIND: Final = (True, True, True, False)
 
 _GAP_PERCENT: Final = (5, 5, 30, 100, 100, 200)
 _CUES: Final = (*(Cue.MESSAGE,) * 5, Cue.TIME, Cue.TIME, Cue.REPLY, Cue.LEADER_CHANGE, Cue.RESTART)
+_DENSE_CUES: Final = (*_CUES, Cue.REPLY, Cue.REPLY)
+"""A workload has few listed faults, which would otherwise hit its replies."""
+_CUES_OF_ONE_SERVER: Final = (*(Cue.REPLY,) * 5, Cue.MESSAGE, Cue.TIME, Cue.RESTART)
 _SKIPPED_CUES: Final = (0, 0, 0, 1, 2, 3)
 _ROLES: Final = (
     *(Role.LEADER,) * 6,
@@ -204,7 +209,7 @@ def draw_plan(draws: Draws, window: Window) -> Plan:
         plan = _draw_dense_plan(draws, allowed_kinds, window)
     else:
         incidents = _draw_due_incidents(draws, window)
-        incidents = incidents or _draw_series(draws, _draw_kinds(draws, allowed_kinds, window), window.allowed)
+        incidents = incidents or _draw_series(draws, _draw_kinds(draws, allowed_kinds, window), window)
         # Begin in the first quarter of the work, so that the system has something left to do afterwards.
         start_ms = window.work_ns // NS_PER_MS * draws.pick(range(POOL)) // (4 * POOL)
         plan = Plan((), start_ms, tuple(incidents))
@@ -218,18 +223,18 @@ def _draw_due_incidents(draws: Draws, window: Window) -> list[Incident]:
     """Draw incidents that have each due kind once."""
     kinds = draws.shuffled(window.due_kinds)
     groups = [kinds[first : first + MAX_KINDS] for first in range(0, len(kinds), MAX_KINDS)]
-    incidents = [_draw_incident(draws, group, window.allowed) for group in groups]
+    incidents = [_draw_incident(draws, group, window) for group in groups]
     if len(incidents) > 1:
         return [incident._replace(gap_percent=_DUE_GAP_PERCENT) for incident in incidents]
     return incidents
 
 
-def _draw_series(draws: Draws, kinds: Sequence[str], allowed: Faults) -> list[Incident]:
+def _draw_series(draws: Draws, kinds: Sequence[str], window: Window) -> list[Incident]:
     """Draw one incident with all these kinds, and often further incidents with some of them."""
-    incidents = [_draw_incident(draws, kinds, allowed)]
+    incidents = [_draw_incident(draws, kinds, window)]
     for _ in range(draws.pick(_FURTHER_INCIDENTS)):
         some_kinds = [kind for kind in kinds if draws.pick(_HAS_KIND)]
-        incidents.append(_draw_incident(draws, some_kinds or kinds, allowed))
+        incidents.append(_draw_incident(draws, some_kinds or kinds, window))
     return incidents
 
 
@@ -244,14 +249,14 @@ def _draw_dense_plan(draws: Draws, allowed_kinds: Sequence[str], window: Window)
     while len(incidents) * window.failover_ms * NS_PER_MS < 2 * window.work_ns:
         kinds = [*dict.fromkeys((*due_kinds, *_draw_kinds(draws, main_kinds, window)))][:MAX_KINDS]
         due_kinds = []
-        for incident in islice(cycle(_draw_series(draws, kinds, window.allowed)), _SERIES_LENGTH):
+        for incident in islice(cycle(_draw_series(draws, kinds, window)), _SERIES_LENGTH):
             incidents += _draw_failover(draws, kinds, incident, window) if draws.pick(_HAS_FAILOVER) else [incident]
     # Even a short fault can start an election, which needs time to end.
     incidents = [incident._replace(min_length_ms=window.failover_ms) for incident in incidents]
 
     noise_count = _NOISE_INCIDENTS if draws.pick(_HAS_NOISE) else len(noise_kinds)
     noise = [
-        _draw_incident(draws, [kind], window.allowed)._replace(min_length_ms=_NOISE_LENGTH_MS)
+        _draw_incident(draws, [kind], window)._replace(min_length_ms=_NOISE_LENGTH_MS)
         for kind in islice(cycle(noise_kinds), noise_count)
     ]
     start_ms = window.failover_ms * draws.pick(range(POOL)) // (4 * POOL)
@@ -261,9 +266,9 @@ def _draw_dense_plan(draws: Draws, allowed_kinds: Sequence[str], window: Window)
 def _draw_failover(draws: Draws, kinds: Sequence[str], sequel: Incident, window: Window) -> list[Incident]:
     """Return an outage of the leader that outlasts a failover, and then `sequel`, which lets that failover end."""
     outage_kinds = [kind for kind in kinds if issubclass(fault_class(kind), _OUTAGES)]
-    if not outage_kinds or len(window.state.exposed) == 1:
+    if not outage_kinds or window.has_one_server:
         return [sequel]
-    outage = _draw_incident(draws, [draws.pick(outage_kinds)], window.allowed)
+    outage = _draw_incident(draws, [draws.pick(outage_kinds)], window)
     (step,) = outage.steps
     durations = window.allowed.down_ms if issubclass(fault_class(step.kind), _REBOOTS) else window.allowed.duration_ms
     step = step._replace(role=Role.LEADER, duration_ms=_draw_at_least(draws, durations, window.failover_ms + 1))
@@ -282,10 +287,14 @@ def _is_noise(kind: str) -> bool:
     return fault_class(kind).plan_weight == 1 and not issubclass(fault_class(kind), _OUTAGES)
 
 
+def _weight_of(kind: str, window: Window) -> int:
+    only_delays_clients = window.has_one_server and issubclass(fault_class(kind), Cut | PeerPause)
+    return 1 if window.has_listed_faults or only_delays_clients else fault_class(kind).plan_weight
+
+
 def _draw_kinds(draws: Draws, kinds: Sequence[str], window: Window) -> list[str]:
     """Draw a few different kinds."""
-    weights = {kind: 1 if window.has_listed_faults else fault_class(kind).plan_weight for kind in kinds}
-    candidates = [kind for kind in kinds for _ in range(weights[kind])]
+    candidates = [kind for kind in kinds for _ in range(_weight_of(kind, window))]
     chosen = []
     for _ in range(draws.pick([count for count in _KIND_COUNTS if count <= len(kinds)])):
         chosen.append(draws.pick(candidates))
@@ -293,8 +302,9 @@ def _draw_kinds(draws: Draws, kinds: Sequence[str], window: Window) -> list[str]
     return chosen
 
 
-def _draw_incident(draws: Draws, kinds: Sequence[str], allowed: Faults) -> Incident:
-    cue = draws.pick(_CUES)
+def _draw_incident(draws: Draws, kinds: Sequence[str], window: Window) -> Incident:
+    allowed = window.allowed
+    cue = draws.pick(_cues_of(window))
     if allowed.events != ():  # the test has chosen its own cues, or has turned them off
         cue = Cue.EVENT if allowed.events else Cue.TIME
     # Faults that must overlap need similar durations, so most steps share one.
@@ -310,6 +320,12 @@ def _draw_incident(draws: Draws, kinds: Sequence[str], allowed: Faults) -> Incid
         role = _draw_role(draws, cue, kind, steps[-1] if steps else None)
         steps.append(Step(kind, role, delay_ms, duration_ms, draws(seeds())))
     return Incident(draws.pick(_GAP_PERCENT), cue, draws.pick(_SKIPPED_CUES), tuple(steps))
+
+
+def _cues_of(window: Window) -> Sequence[Cue]:
+    if window.has_one_server:
+        return _CUES_OF_ONE_SERVER
+    return _DENSE_CUES if window.failover_ms else _CUES
 
 
 def _draw_role(draws: Draws, cue: Cue, kind: str, previous: Step | None) -> Role:

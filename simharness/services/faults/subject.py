@@ -164,6 +164,7 @@ class ServiceSubject:
                 last_ns=record.virtual_time_ns + work_ns,
                 max_steps=_MIN_STEPS + work_ns // _WORK_PER_DENSE_STEP_NS,
                 failover_ms=failover_ms,
+                has_one_server=len(self.servers) == 1,
                 long_outage_ms=self._choices.long_outage_ms,
             )
 

@@ -19,8 +19,9 @@ from simharness.services.shared.service_table import WorkloadPace, round_ns_for
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
 _USUAL_FAILOVER_NS: Final = 2 * NS_PER_S
-"""Stands in for the failover of a system that has shown none, such as a single server."""
+"""Stands in for the failover of a cluster that has shown none."""
 _MIN_FAILOVER_NS: Final = NS_PER_S
+"""Other systems, such as a single server, get this time."""
 _WORK_SECONDS: Final = (4, 10, 16, 22, 28)
 """The first plans are short, because a shallow bug then shows sooner, and shrinks faster. The last value repeats."""
 _FAILOVERS_PER_EXAMPLE: Final = 4
@@ -80,7 +81,8 @@ class WorkloadPlans:
     def next_plan(self, planned: PlannedExample, *, is_old: bool, has_long_outage: bool) -> PlannedExample:
         """Complete an example that has a plan and its turn."""
         turn = planned.choices.turn or 0
-        failover_ns = max(_MIN_FAILOVER_NS, median_low(self._failovers_ns or [_USUAL_FAILOVER_NS]))
+        usual_ns = _USUAL_FAILOVER_NS if self._outline.cluster else 0
+        failover_ns = max(_MIN_FAILOVER_NS, median_low(self._failovers_ns or [usual_ns]))
         failover_ms = failover_ns // NS_PER_MS
         long_outage_ns = self._next_long_outage_ns() if has_long_outage else 0
         seconds = _WORK_SECONDS[min(turn, len(_WORK_SECONDS) - 1)]
