@@ -105,6 +105,8 @@ class _Track:
         self.waits_from_ns = self.waits_until_ns = from_ns
         if cue is Cue.EVENT:
             self.waits_until_ns = self._window.last_ns  # a test that names its events wants no faults at other times
+        elif cue is Cue.REPLY and self._window.failover_ms:
+            self.waits_until_ns += _FAILOVERS_TO_RECOVER * self._window.failover_ms * NS_PER_MS
         elif cue in (Cue.MESSAGE, Cue.REPLY):
             self.waits_until_ns += _CUE_TIMEOUT_NS
         elif cue is not Cue.TIME and previous_end_ns is not None:

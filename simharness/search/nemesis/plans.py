@@ -23,7 +23,7 @@ In the tuples of choices below, a value is repeated to make it more likely. `pyt
 measures those weights.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum, auto
 from itertools import cycle, islice
 from types import MappingProxyType
@@ -87,6 +87,8 @@ class Step(NamedTuple):
     duration_ms: int
     seed: int
     """Seeds the choices that depend on the run, such as which follower is hit. Repetitions make the same choices."""
+    max_delay_ms: int = 0
+    """If set, a limit on the delays that the fault causes, such as that of each sync."""
 
 
 class Incident(NamedTuple):
@@ -148,6 +150,8 @@ class Window(NamedTuple):
     """If the window is dense: how long the system takes to replace its leader. Otherwise 0."""
     long_outage_ms: int = 0
     """The duration of an outage in the background, or 0 for none."""
+    max_duration_ms: int = 0
+    """If the window is dense: the longest duration that the test allows."""
     has_one_server: bool = False
     """Whether the window is dense, and its clients talk to a single server."""
     corrupted: Minority = Minority({})
@@ -197,6 +201,7 @@ _HAS_FAILOVER: Final = (False, True, True)
 _HITS_SUCCESSOR: Final = (False, True)
 _FAILOVER_PERCENT: Final = 70
 """About this share of the leader's outage passes until it has a successor."""
+_MILD_DELAYS_MS: Final = (20, 50, 100)
 _HAS_NOISE: Final = (True, True, True, False)
 _NOISE_LENGTH_MS: Final = 500
 _NOISE_INCIDENTS: Final = 24
@@ -212,11 +217,8 @@ def draw_plan(draws: Draws, window: Window) -> Plan:
         incidents = incidents or _draw_series(draws, _draw_kinds(draws, allowed_kinds, window), window)
         # Begin in the first quarter of the work, so that the system has something left to do afterwards.
         start_ms = window.work_ns // NS_PER_MS * draws.pick(range(POOL)) // (4 * POOL)
-        plan = Plan((), start_ms, tuple(incidents))
-    return plan._replace(
-        background=(*_draw_background(draws, window), *_draw_long_outage(draws, allowed_kinds, window)),
-        keeps_power_of_majority=len(window.power_groups) > 1 and draws.pick((False, True)),
-    )
+        plan = Plan(_draw_background(draws, window), start_ms, tuple(incidents))
+    return plan._replace(keeps_power_of_majority=len(window.power_groups) > 1 and draws.pick((False, True)))
 
 
 def _draw_due_incidents(draws: Draws, window: Window) -> list[Incident]:
@@ -260,7 +262,8 @@ def _draw_dense_plan(draws: Draws, allowed_kinds: Sequence[str], window: Window)
         for kind in islice(cycle(noise_kinds), noise_count)
     ]
     start_ms = window.failover_ms * draws.pick(range(POOL)) // (4 * POOL)
-    return Plan((), start_ms, tuple(incidents), tuple(noise))
+    background = (*_draw_mild_background(draws, window), *_draw_long_outage(draws, allowed_kinds, window))
+    return Plan(background, start_ms, tuple(incidents), tuple(noise))
 
 
 def _draw_failover(draws: Draws, kinds: Sequence[str], sequel: Incident, window: Window) -> list[Incident]:
@@ -356,6 +359,15 @@ def _draw_background(draws: Draws, window: Window) -> tuple[Step, ...]:
             duration_ms = _draw_at_least(draws, window.allowed.duration_ms, work_ms)
             steps.append(Step(kind, draws.pick((Role.ANY_PEER, Role.LEADER)), 0, duration_ms, draws(seeds())))
     return tuple(steps)
+
+
+def _draw_mild_background(draws: Draws, window: Window) -> Iterator[Step]:
+    """Draw background faults that last for a whole dense window, and so must let the system work."""
+    duration_ms = min(window.work_ns // NS_PER_MS, window.max_duration_ms)
+    for kind in window.allowed.kinds:
+        if fault_class(kind).is_background and draws.pick((False, False, True)):
+            role = draws.pick((Role.ALL, Role.LEADER, Role.FOLLOWER))
+            yield Step(kind, role, 0, duration_ms, draws(seeds()), max_delay_ms=draws.pick(_MILD_DELAYS_MS))
 
 
 def _draw_long_outage(draws: Draws, allowed_kinds: Sequence[str], window: Window) -> tuple[Step, ...]:

@@ -81,7 +81,8 @@ def faults_of_step(
     if not fault_class(step.kind).is_possible(state):
         return []
     duration_ns = step.duration_ms * NS_PER_MS
-    fault = draws(faults_of_kind(step.kind, window.allowed, state, at_ns)).with_duration(duration_ns)
+    allowed = window.allowed.limited_to(step.max_delay_ms) if step.max_delay_ms else window.allowed
+    fault = draws(faults_of_kind(step.kind, allowed, state, at_ns)).with_duration(duration_ns)
 
     if isinstance(fault, Cut):
         return _aim_cut(fault, target, situation, state, draws)

@@ -41,7 +41,7 @@ from simharness.search.nemesis.leaders import Leaders
 from simharness.search.nemesis.minority import Minority
 from simharness.search.nemesis.plans import Cue, Window, kinds_of_turn, turns_per_round
 from simharness.search.nemesis.subject import MessageCounts, Moment
-from simharness.services.faults.block_options import faults_of_block
+from simharness.services.faults.block_options import faults_of_block, longest_ns
 from simharness.services.faults.clusters import replica_groups
 from simharness.services.faults.failovers import Writes
 from simharness.services.faults.planned_example import Outline, PlanChoices
@@ -164,6 +164,7 @@ class ServiceSubject:
                 last_ns=record.virtual_time_ns + work_ns,
                 max_steps=_MIN_STEPS + work_ns // _WORK_PER_DENSE_STEP_NS,
                 failover_ms=failover_ms,
+                max_duration_ms=longest_ns(block, "duration_ms") // NS_PER_MS,
                 has_one_server=len(self.servers) == 1,
                 long_outage_ms=self._choices.long_outage_ms,
             )
