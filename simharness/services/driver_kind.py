@@ -1,6 +1,6 @@
 """Connect the table `[test]` to the core; see `DriverKind`. `simharness check` loads this module, so it imports little."""
 
-from collections.abc import Hashable, Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -9,18 +9,19 @@ from simharness.processes.faults.delays import Stall
 from simharness.processes.shared.interactions import Site, site_of
 from simharness.processes.shared.service_events import FAULTS_BEGAN, TEST_PEER, TEST_REJECTED, Rejection
 from simharness.services.faults.fault_blocks import forbidden_faults
-from simharness.services.faults.shorter_workloads import landmarks_of, with_less_work, without_old_start
 from simharness.services.goals import GOAL_MESSAGES
 from simharness.services.scenario_file.reader import complete_test_peer, read_test
 from simharness.services.scenario_file.runner_settings import is_test_peer, without_runner
 from simharness.services.shared.service_table import ServiceTestDecl, table_of
 from simharness.simulator.hosts.kind import KindRegistry
-from simharness.simulator.plugins.driver_kind import Driver, DriverKind
-from simharness.simulator.scenario.mutations import as_table
+from simharness.simulator.plugins.driver_kind import Driver, DriverKind, Landmarks
+from simharness.simulator.scenario.mutations import Mutation, as_table
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario
+from simharness.simulator.scenario.triggers import Triggered
 
 if TYPE_CHECKING:
     from simharness.simulator.engine.execution import Limits
+    from simharness.simulator.engine.records import EventRecord
     from simharness.simulator.rng.streams import RedrawnRoot
 
 _REJECTION_NOTES: Final[Mapping[str, str]] = {
@@ -51,9 +52,6 @@ class _ServiceDriverKind(DriverKind):
     peer_config = staticmethod(complete_test_peer)
     read = staticmethod(read_test)
     forbidden_faults = staticmethod(forbidden_faults)
-    landmarks = staticmethod(landmarks_of)
-    with_simpler_start = staticmethod(without_old_start)
-    with_less_work = staticmethod(with_less_work)
 
     def write(self, scenario: Scenario) -> tuple[dict[str, Any], tuple[PeerDecl, ...]]:
         test = table_of(scenario)
@@ -80,6 +78,23 @@ class _ServiceDriverKind(DriverKind):
         from simharness.services.faults.simpler_sites import after_requests  # noqa: PLC0415  # slow to import
 
         return after_requests(scenario)
+
+    def landmarks(self, events: Sequence["EventRecord"]) -> Landmarks:
+        from simharness.services.faults.workload_passes import landmarks_of  # noqa: PLC0415  # slow to import
+
+        return landmarks_of(events)
+
+    def with_simpler_start(
+        self, scenario: Scenario, aimed: Mapping[Triggered, Mutation], landmarks: Landmarks
+    ) -> Iterable[Scenario]:
+        from simharness.services.faults.workload_passes import with_simpler_start  # noqa: PLC0415  # slow to import
+
+        return with_simpler_start(scenario, aimed, landmarks)
+
+    def with_less_work(self, scenario: Scenario, aimed: Mapping[Triggered, Mutation], landmarks: Landmarks) -> Scenario:
+        from simharness.services.faults.workload_passes import with_less_work  # noqa: PLC0415  # slow to import
+
+        return with_less_work(scenario, aimed, landmarks)
 
     def fault_sites(self, scenario: Scenario) -> tuple[Hashable, ...]:
         sites = [site.listed for fault in scenario.triggered if (site := site_of(fault.after))]

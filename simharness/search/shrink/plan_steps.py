@@ -11,7 +11,7 @@ A fault is *movable* if the test could have drawn it at an earlier time, or at a
 same role. The scenario's origin knows which faults are.
 """
 
-from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence, Sized
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import chain
 from typing import Final
@@ -32,9 +32,6 @@ PlanStep = tuple[FaultIndices, ...]
 
 _LAST_STEP_COUNTS: Final = (2, 1)
 """How many of the last steps are tried alone. Many bugs need two faults that overlap."""
-_LONG_PLAN_STEPS: Final = 10
-_LAST_STEP_COUNTS_OF_LONG_PLAN: Final = (2, 4, 1, 8)
-"""The last steps of a workload's plan include noise, so more of them are tried."""
 _MAX_HALVINGS: Final = 6
 """A random start favours the beginning of the plan, because the workload ends sooner with fewer faults."""
 
@@ -75,13 +72,9 @@ def with_first_steps(scenario: Scenario, steps: Sequence[PlanStep]) -> Iterator[
 
 def with_last_steps(scenario: Scenario, steps: Sequence[PlanStep]) -> Iterator[Scenario]:
     """Keep only the last steps."""
-    for count in _LAST_STEP_COUNTS_OF_LONG_PLAN if _is_long(scenario, steps) else _LAST_STEP_COUNTS:
+    for count in _LAST_STEP_COUNTS:
         if count < len(steps):
             yield passes.without(scenario, chain(*steps[:-count]))
-
-
-def _is_long(scenario: Scenario, steps: Sized) -> bool:
-    return scenario.test is not None and len(steps) > _LONG_PLAN_STEPS
 
 
 def without_steps(scenario: Scenario, steps: tuple[PlanStep, ...]) -> Iterator[Scenario]:
@@ -171,8 +164,6 @@ def _swaps_of_last_target(
     last = targets[-1]
     alike = [peer for peer in targets if have_same_role(scenario, peer, last, fault_targets)]
     partners = [alike[0], last] if random is None else [alike[random.below(len(alike))]]
-    if random is None and scenario.test is not None:
-        partners = list(dict.fromkeys((*partners, *alike)))  # any of them may be the first leader
     return [{last: partner, partner: last} for partner in partners]
 
 

@@ -227,7 +227,7 @@ class Shrinker:
             self._as_short_pass(self._until_violation),
             self._as_pass(passes.without_series),
             self._as_short_pass(plan_steps.with_first_steps),
-            self._as_pass(lambda scenario: driver_kind().with_simpler_start(scenario) if scenario.test else ()),
+            self._as_pass(self._with_simpler_start),
             self._as_plan_pass(plan_steps.with_last_steps),
             self._as_short_pass(lambda scenario, steps: self.best.origin.with_last_steps_moved(scenario, steps)),  # noqa: PLW0108  # the origin changes
             self._as_plan_pass(plan_steps.without_steps),
@@ -277,6 +277,11 @@ class Shrinker:
         if scenario.test is None:
             return scenario
         return driver_kind().with_less_work(scenario, dict(self.failure.aimed), self.failure.landmarks)
+
+    def _with_simpler_start(self, scenario: Scenario) -> Iterable[Scenario]:
+        if scenario.test is None:
+            return ()
+        return driver_kind().with_simpler_start(scenario, dict(self.failure.aimed), self.failure.landmarks)
 
     def _until_violation(self, scenario: Scenario, _steps: tuple[PlanStep, ...]) -> Iterator[Scenario]:
         """Remove the faults that began after the violation. If there are none, the test may still get shorter."""

@@ -34,6 +34,8 @@ class Landmarks(NamedTuple):
     """When the test began to allow faults."""
     shown_ns: int | None = None
     """When the violation was complete, if the test has noticed it only later."""
+    leaders: tuple[tuple[int, str], ...] = ()
+    """Each leader that the test has named, with the time."""
 
 
 class Driver(Protocol):
@@ -113,8 +115,10 @@ class DriverKind(ABC):
         """Read the events of a failed run."""
 
     @abstractmethod
-    def with_simpler_start(self, scenario: Scenario) -> Iterable[Scenario]:
-        """Propose variants to the shrinker in which less happens before the faults."""
+    def with_simpler_start(
+        self, scenario: Scenario, aimed: Mapping[Triggered, Mutation], landmarks: Landmarks
+    ) -> Iterable[Scenario]:
+        """Propose variants to the shrinker in which less happens before the last faults. The times are those of its run."""
 
     @abstractmethod
     def with_less_work(self, scenario: Scenario, aimed: Mapping[Triggered, Mutation], landmarks: Landmarks) -> Scenario:
