@@ -51,3 +51,15 @@ def test_a_loop_without_a_call_is_named_with_its_line(run: Run, entry: str, plac
     with pytest.raises(EngineAbort) as raised:
         run(f"storing:{entry}", turn_seconds=3)
     assert (raised.value.rule, place in raised.value.detail) == ("program-does-not-wait", True), raised.value.detail
+
+
+@pytest.mark.parametrize(
+    ("size", "mebibytes", "is_stopped"), [(4_096, 100, False), (200, 20, True), (4_096, 400, True)]
+)
+def test_a_transfer_is_no_flood_unless_it_never_ends(size: int, mebibytes: int, is_stopped: bool) -> None:
+    load = Workload(250_000)
+    packet = ("standby", bytes(size))
+    for _ in range(mebibytes * 2**20 // size):
+        load.add_turn(10, S)
+        load.add_packets(received=[], sent=[packet])
+    assert load.is_over_limit is is_stopped

@@ -5,6 +5,7 @@ import os
 import pty
 import re
 import subprocess
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -186,6 +187,30 @@ def pytest_keyboard_interrupt():
 def test_a_second_signal_does_not_take_the_report(tmp_path):
     done = run_pytest(project(tmp_path, test_gap=STREAM_PROPERTY, conftest=_TWICE), "--hypothesis-seed=0")
     assert (done.returncode, "NoGap.from_file" in done.stdout) == (pytest.ExitCode.INTERRUPTED, True), done.stdout
+
+
+_NEVER_REPORTS = """
+import os, signal, threading, time
+from simharness.pytest_plugin.progress import TerminalObserver
+from simharness.pytest_plugin.result_writer import ResultWriter
+
+def wait_for_ever(*_):
+    threading.Timer(0.5, os.kill, (os.getpid(), signal.SIGTERM)).start()
+    while True:
+        time.sleep(0.05)
+
+TerminalObserver.failed = ResultWriter.interrupted_text = wait_for_ever
+"""
+
+
+def test_a_second_signal_ends_a_slow_report_and_the_failure_stays(tmp_path):
+    place = service_project(tmp_path, fails=True)
+    place.joinpath("conftest.py").write_text(_NEVER_REPORTS)
+    done = run_pytest(place, "--hypothesis-seed=0")
+    assert done.returncode == pytest.ExitCode.INTERRUPTED
+    assert len(list(place.glob(".simharness/failures/*/scenario.toml"))) == 1
+    while _processes_in(place):  # their watchdogs end them
+        time.sleep(0.05)
 
 
 def test_a_worker_of_xdist_prints_its_report_itself(tmp_path):

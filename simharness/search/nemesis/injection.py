@@ -58,8 +58,10 @@ class StepInjector:
         """Inject an incident whose cue has come. `target` is that of the step before it. Return that of its last step."""
         self._incident_has_cut = False
         for step in incident.steps:
-            if self._run.now_ns + step.delay_ms * NS_PER_MS < self._window.last_ns:
-                target = self._inject_step(step, moment, target)
+            at_ns = self._run.now_ns + step.delay_ms * NS_PER_MS
+            if at_ns < self._window.last_ns:
+                duration_ms = min(step.duration_ms, (self._window.last_end_ns - at_ns) // NS_PER_MS)
+                target = self._inject_step(step._replace(duration_ms=duration_ms), moment, target)
         return target
 
     def take_restarted(self) -> list[str]:

@@ -38,7 +38,7 @@ from simharness.simulator.plugins.fault_classes import ENDS, fault_class
 from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.network import Cut
 from simharness.simulator.scenario.faults.peers import PeerPause, PeerStop, Restart
-from simharness.support.units import NS_PER_MS
+from simharness.support.units import NS_PER_MS, U63_MAX
 
 
 class Role(Enum):
@@ -152,6 +152,8 @@ class Window(NamedTuple):
     """The duration of an outage in the background, or 0 for none."""
     max_duration_ms: int = 0
     """If the window is dense: the longest duration that the test allows."""
+    last_end_ns: int = U63_MAX
+    """Longer incidents are shortened to end at this time, so that the run does not go on idle."""
     has_one_server: bool = False
     """Whether the window is dense, and its clients talk to a single server."""
     corrupted: Minority = Minority({})
@@ -257,13 +259,21 @@ def _draw_dense_plan(draws: Draws, allowed_kinds: Sequence[str], window: Window)
     incidents = [incident._replace(min_length_ms=window.failover_ms) for incident in incidents]
 
     noise_count = _NOISE_INCIDENTS if draws.pick(_HAS_NOISE) else len(noise_kinds)
-    noise = [
-        _draw_incident(draws, [kind], window)._replace(min_length_ms=_NOISE_LENGTH_MS)
-        for kind in islice(cycle(noise_kinds), noise_count)
-    ]
+    noise = [_draw_noise(draws, kind, window) for kind in islice(cycle(noise_kinds), noise_count)]
     start_ms = window.failover_ms * draws.pick(range(POOL)) // (4 * POOL)
     background = (*_draw_mild_background(draws, window), *_draw_long_outage(draws, allowed_kinds, window))
     return Plan(background, start_ms, tuple(incidents), tuple(noise))
+
+
+def _draw_noise(draws: Draws, kind: str, window: Window) -> Incident:
+    """Draw a short fault that does not wait for the system, so that it can also hit an election."""
+    incident = _draw_incident(draws, [kind], window)
+    (step,) = incident.steps
+    return incident._replace(
+        cue=incident.cue if window.allowed.events != () else draws.pick((Cue.MESSAGE, Cue.TIME)),
+        steps=(step._replace(duration_ms=_draw_at_least(draws, window.allowed.duration_ms, 0)),),
+        min_length_ms=_NOISE_LENGTH_MS,
+    )
 
 
 def _draw_failover(draws: Draws, kinds: Sequence[str], sequel: Incident, window: Window) -> list[Incident]:

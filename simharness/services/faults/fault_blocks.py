@@ -10,6 +10,7 @@ Blocks are ordinary Python code, so the scenario does not describe them. We read
 
 - `faults` and `peers`: the allowed fault kinds, and the service peers that they may hit;
 - `outage_ns`: the longest allowed pause or outage;
+- `max_corrupted`: how many replicas of a service may be corrupted, if not a minority;
 - `own_faults`: the kinds that may hit the test function itself;
 - `is_alone`: whether the test function is the only target.
 
@@ -25,9 +26,11 @@ from typing import Any, Final, NamedTuple
 from simharness.processes.faults.delays import Stall
 from simharness.processes.shared.interactions import interaction_of
 from simharness.processes.shared.service_events import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
+from simharness.search.nemesis.minority import Minority
 from simharness.services.faults.long_faults import fault_lengths_ns
 from simharness.services.shared.service_table import table_of
 from simharness.simulator.engine.records import EventRecord, Record
+from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.peers import ProcessExit, ProcessSignal
 from simharness.simulator.scenario.mutations import Mutation, TimedFault, kind_of
 from simharness.simulator.scenario.scenario import Scenario
@@ -55,7 +58,7 @@ class _BlockHistory(NamedTuple):
 
 
 def forbidden_faults(scenario: Scenario, records: Iterable[Record], end_ns: int) -> Iterator[Mutation | Triggered]:
-    """Yield the faults that occurred although their block does not allow their kind, target or length."""
+    """Yield the faults that occurred although their block does not allow their kind, target, length or number."""
     if scenario.test is None or table_of(scenario).max_stall_ns is not None:
         return  # properties and tests under `--simulate` do not declare blocks
     history = _read_block_history(records)
@@ -64,6 +67,7 @@ def forbidden_faults(scenario: Scenario, records: Iterable[Record], end_ns: int)
             yield fault
 
     lengths_ns = fault_lengths_ns(scenario.triggered, scenario)
+    corrupted = Minority(table_of(scenario).service_by_peer())
     for entry in scenario.triggered:
         triggers = history.triggers.get(entry.after.counted, [])
         has_fired = entry.after.nth <= len(triggers)
@@ -71,6 +75,9 @@ def forbidden_faults(scenario: Scenario, records: Iterable[Record], end_ns: int)
             continue
         trigger = triggers[entry.after.nth - 1]
         is_allowed = _has_allowed_kind(entry.mutation, trigger.block) and _has_allowed_target(entry.mutation, trigger)
+        if isinstance(entry.mutation, DiskCorruption):
+            corrupted.limit = trigger.block.get("max_corrupted")
+            is_allowed &= corrupted.redirect(entry.mutation.peer) == entry.mutation.peer
         # A delay that begins at the last moment of a fault does not count towards the limit.
         length_ns = entry.mutation.duration_ns if isinstance(entry.mutation, TimedFault) else lengths_ns[entry]
         if not is_allowed or length_ns > trigger.block["outage_ns"]:

@@ -53,7 +53,7 @@ from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.run import kinds_of
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.triggers import After, Triggered
-from simharness.support.units import NS_PER_MS, NS_PER_S
+from simharness.support.units import NS_PER_MS, NS_PER_S, U63_MAX
 
 _MIN_STEPS: Final = 6
 _WORK_PER_STEP_NS: Final = 2 * NS_PER_S
@@ -61,6 +61,7 @@ _WORK_PER_STEP_NS: Final = 2 * NS_PER_S
 _DELAYED_WORK_NS: Final = 20 * NS_PER_S
 """Faults delay the work, so they may begin this long after it would have ended, which allows for a few timeouts."""
 _WORK_PER_DENSE_STEP_NS: Final = 250 * NS_PER_MS
+_FAILOVERS_AFTER_OWN_WORK: Final = 4
 _DELIVERIES_BEFORE_BLOCK: Final = 200
 """The first guess of the leader needs some earlier traffic, but not the elections during the start."""
 
@@ -159,12 +160,16 @@ class ServiceSubject:
         )
         if failover_ms:
             work_ns = block["workload"] or pace_of(base).work_ns or work_ns
+            has_own_durations = not {"duration_ms", "down_ms"}.isdisjoint(block.get("ranges", ()))
+            # The test's own `seconds` may be shorter than a failover.
+            tail_ns = failover_ms * NS_PER_MS * (_FAILOVERS_AFTER_OWN_WORK if block["workload"] else 1)
             self.window = self.window._replace(
                 work_ns=work_ns,
                 last_ns=record.virtual_time_ns + work_ns,
                 max_steps=_MIN_STEPS + work_ns // _WORK_PER_DENSE_STEP_NS,
                 failover_ms=failover_ms,
                 max_duration_ms=longest_ns(block, "duration_ms") // NS_PER_MS,
+                last_end_ns=U63_MAX if has_own_durations else record.virtual_time_ns + work_ns + tail_ns,
                 has_one_server=len(self.servers) == 1,
                 long_outage_ms=self._choices.long_outage_ms,
             )

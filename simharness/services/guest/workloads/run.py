@@ -27,6 +27,7 @@ from typing import Any, Final, NoReturn
 from simharness.processes.guest.error_marks import ErrorMark, add_mark
 from simharness.processes.guest.unmocked import sleep
 from simharness.processes.shared.frames import CodeOrigin, failing_line, lines_of
+from simharness.processes.shared.program_events import untagged
 from simharness.services.guest.attempts import growing_pauses
 from simharness.services.guest.fault_block import FaultBlock
 from simharness.services.guest.peer_channel import call as call_orchestrator
@@ -41,9 +42,10 @@ from simharness.services.guest.workloads.recording_client import Recorder, Recor
 from simharness.services.guest.workloads.settings import WorkloadSettings
 from simharness.services.guest.workloads.workload import Workload, violation
 from simharness.services.shared.service_table import round_ns_for
-from simharness.services.shared.world_requests import AwaitEndOfWork, ExampleInputs
+from simharness.services.shared.world_requests import AwaitEndOfWork, ExampleInputs, GetEvents
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import Operation
+from simharness.simulator.disk.corruption import FILE_CORRUPTED
 from simharness.simulator.hosts.external import WORKLOAD_FAILED
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
@@ -81,10 +83,10 @@ class WorkloadRun:
         """The errors of other threads that must end the test."""
         self._connections: list[Connection] = []
         members = settings.members
-        self._clients: dict[RecordingClient, Connection] = {}
-        for number, member in enumerate(islice(cycle(members), settings.clients), 1):
-            connection = self._connect(member)
-            self._clients[RecordingClient(f"c{number}", connection, self._recorder)] = connection
+        connections = [self._connect(member) for member in islice(cycle(members), settings.clients)]
+        self._clients = [
+            RecordingClient(f"c{number}", each, self._recorder) for number, each in enumerate(connections, 1)
+        ]
         self._leader_claims = LeaderClaims()
         self._leader_connections = [self._connect(member) for member in members if client_class.has(IS_LEADER)]
         self._is_stopped = threading.Event()
@@ -291,20 +293,31 @@ class WorkloadRun:
 
     def _read_finally(self) -> list[str]:
         """Return the members that answer, but are not up to date. Raise if a member's last attempt got no answer."""
-        outcomes: dict[str, bool | NoResultError] = {}
+        outcomes = self._read_with(self._clients)
+        silent = [client for client, outcome in outcomes.items() if isinstance(outcome, NoResultError)]
+        if silent:
+            outcomes |= self._read_with(self._leave_corrupted_members(silent))
+        for client, outcome in outcomes.items():
+            if isinstance(outcome, NoResultError):
+                self._fail_to_recover(client.member, f"does not answer the final reads ({outcome})")
+        return [client.member for client, is_up_to_date in outcomes.items() if not is_up_to_date]
+
+    def _read_with(self, clients: Sequence[RecordingClient]) -> dict[RecordingClient, bool | NoResultError]:
+        """Let clients make their final reads at the same time, and return the outcome of each one's last attempt."""
+        outcomes: dict[RecordingClient, bool | NoResultError] = dict.fromkeys(clients, False)
 
         def read(client: RecordingClient) -> None:
-            connection = self._clients[client]
+            connection = client._connection  # noqa: SLF001  # no API for users
             deadline = time.monotonic() + self._settings.recovery_seconds
             pauses = growing_pauses(self._settings.recovery_seconds)
-            pause = next(pauses)
+            pause = next(pauses, 0)
             while True:
                 timeouts = connection.timeouts
                 try:
-                    outcomes[client.name] = self._finish(client)
+                    outcomes[client] = self._finish(client)
                 except NoResultError as error:
-                    outcomes[client.name] = error
-                if outcomes[client.name] is True:
+                    outcomes[client] = error
+                if outcomes[client] is True:
                     return
                 sleep(pause)
                 # Reading all that a long example has written may just take longer. But a long attempt may also
@@ -317,12 +330,26 @@ class WorkloadRun:
                 if not (pause or was_long):
                     return
 
-        self._join([self._start(read, client) for client in self._clients])
+        self._join([self._start(read, client) for client in clients])
         self._set_timeouts(self._timeout_seconds)
-        for client in self._clients:
-            if isinstance(error := outcomes[client.name], NoResultError):
-                self._fail_to_recover(client.member, f"does not answer the final reads ({error})")
-        return [client.member for client in self._clients if not outcomes[client.name]]
+        return outcomes
+
+    def _leave_corrupted_members(self, silent: Sequence[RecordingClient]) -> list[RecordingClient]:
+        """Move the clients of silent members with a corrupted file to another member, and return those clients.
+
+        Such a member may refuse to work. The others must still have all data.
+        """
+        corrupted = [event["peer"] for event in untagged(call_orchestrator(GetEvents(FILE_CORRUPTED)))]
+        refusing = [client.member for client in silent if client.member in corrupted]
+        members = [member for member in self._settings.members if member not in refusing]
+        if not members:
+            raise NothingToJudge("no member answers the final reads, which is allowed after a file was corrupted")
+        self._settings = self._settings._replace(members=members)
+        moving = [client for client in self._clients if client.member in refusing]
+        for client in moving:
+            client._connection = self._connect(members[0])  # noqa: SLF001  # as above
+            client.member = members[0]
+        return moving
 
     def _finish(self, client: RecordingClient) -> bool:
         is_up_to_date: object = self._workload.finish(client)
@@ -382,7 +409,9 @@ class WorkloadRun:
         self._join([self._start(work, client) for client in self._clients])
         # A call that the workload has not made again says nothing about the system.
         missing_at = {member: missing_calls(member) for member in self._settings.members}
-        failures = [each for each in self._recorder.operations[since:] if each.call in missing_at[str(each.member)]]
+        failures = [
+            each for each in self._recorder.operations[since:] if each.call in missing_at.get(str(each.member), ())
+        ]
         if not failures:
             return
         failure = failures[-1]

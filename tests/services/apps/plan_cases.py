@@ -1,0 +1,73 @@
+"""Workloads for the plans of the nemesis. `tests/services/workloads/test_plans.py` runs them."""
+
+import time
+
+import simharness as sim
+from tests.services.apps import toy_store
+from tests.services.apps.toy_cluster import Client
+from tests.services.apps.workload_cases import CORRECT, FORGETFUL
+
+
+def cluster(timeout_seconds, **options):
+    command = f"python -m tests.services.apps.toy_cluster {timeout_seconds}"
+    return sim.system(db=sim.service(command, replicas=3, ready="ready", **options))
+
+
+class Adds(sim.workloads.Workload):
+    calls = (sim.workloads.Call("add", ("value",)),)
+
+    def step(self, client):
+        client.add(client.unique_value())
+
+    def finish(self, client):
+        self.step(client)
+        return True
+
+    def judge(self, history):
+        return None
+
+
+@sim.test(cluster(1))
+def fails_over_quickly(world):
+    world.check_workload(Adds(), Client)
+
+
+@sim.test(cluster(14))
+def fails_over_slowly(world):
+    world.check_workload(Adds(), Client)
+
+
+@sim.test(cluster(1, restart="no"))
+def is_corrupted(world):
+    world.check_workload(Adds(), Client, faults=world.faults(sim.fault.DiskCorruption), recovery_seconds=3)
+
+
+@sim.test(cluster(1, restart="no"))
+def is_corrupted_everywhere(world):
+    faults = world.faults(sim.fault.DiskCorruption, max_corrupted=3)
+    world.check_workload(Adds(), Client, faults=faults, recovery_seconds=3)
+
+
+@sim.test(cluster(1, power_loss=True, outage_errors=["exit status 1"]))
+def loses_power(world):
+    world.check_workload(Adds(), Client, faults=world.faults(sim.fault.Restart, sim.fault.ProcessExit))
+
+
+class SlowReader(toy_store.Client):
+    """Its read takes longer with each element, as if it fetched them one by one."""
+
+    def read_all(self):
+        values = super().read_all()
+        time.sleep(len(values) / 12)
+        return values
+
+
+@sim.test(CORRECT)
+def reads_slowly(world):
+    world.check_workload(sim.workloads.Set(), SlowReader)
+
+
+@sim.test(FORGETFUL)
+def forgets(world):
+    faults = world.faults(sim.fault.Restart, sim.fault.PeerPause)
+    world.check_workload(sim.workloads.Set(), toy_store.Client, faults=faults, recovery_seconds=3)

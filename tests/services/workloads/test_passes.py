@@ -1,0 +1,74 @@
+"""The shrinker's passes for the long examples of a workload."""
+
+import pytest
+from msgspec.structs import replace
+
+import simharness as sim
+from simharness.search.shrink.passes import faults_with_ends
+from simharness.services.faults.workload_passes import with_less_work, with_simpler_start
+from simharness.services.shared.service_table import WorkloadPace, pace_of, with_pace
+from simharness.simulator.plugins.driver_kind import Landmarks
+from simharness.simulator.scenario.faults.network import Heal, Partition
+from simharness.simulator.scenario.faults.peers import PeerPause
+from simharness.simulator.scenario.triggers import After, Triggered
+from tests.services.apps import plan_cases as cases
+from tests.services.test_runs import scenario_of
+from tests.services.test_search import search_of
+
+S = sim.NS_PER_S
+MS = sim.NS_PER_MS
+BEGAN_NS = 2 * S
+LANDMARKS = Landmarks(BEGAN_NS, leaders=((BEGAN_NS, "db-1"), (12 * S, "db-3")))
+
+
+def at(ms, mutation):
+    return Triggered(after=After(event="FaultsBegan", delay_ns=ms * MS), mutation=mutation)
+
+
+def long_plan(pace=WorkloadPace(work_ns=30 * S)):  # noqa: B008  # it is frozen
+    slow_disk = sim.fault.SlowDisk(at_ns=0, peer="db-2", delay_ns=50 * MS, duration_ns=30 * S)
+    pauses = [at(second * 1_000, PeerPause(at_ns=0, peer="db-1", duration_ns=S)) for second in (3, 6, 9)]
+    cut = at(20_130, Partition(at_ns=0, peers_a=("db-3",), peers_b=("db-1", "db-2")))
+    last = at(21_020, PeerPause(at_ns=0, peer="db-2", duration_ns=S))
+    entries = (at(0, slow_disk), *pauses, cut, at(23_130, Heal(at_ns=0)), last)
+    aimed = {entry: replace(entry.mutation, at_ns=BEGAN_NS + entry.after.delay_ns) for entry in entries}
+    return replace(with_pace(scenario_of(cases.fails_over_quickly), pace), triggered=entries), aimed
+
+
+def test_the_work_and_its_background_end_soon_after_the_last_fault():
+    shorter = with_less_work(*long_plan(), LANDMARKS)
+    assert pace_of(shorter).work_ns == 22 * S
+    assert shorter.triggered[0].mutation.duration_ns == 24 * S
+
+
+def test_the_last_faults_move_by_whole_rounds_and_hit_the_first_leader():
+    scenario, aimed = long_plan()
+    moved = next(with_simpler_start(scenario, aimed, LANDMARKS))
+    assert [
+        (entry.after.delay_ns // MS, entry.mutation.kind, entry.mutation.peers_hit()) for entry in moved.triggered
+    ] == [
+        (0, "slow_disk", ("db-2",)),
+        (1_130, "partition", ("db-1", "db-3", "db-2")),
+        (4_130, "heal", ()),
+        (2_020, "peer_pause", ("db-2",)),
+    ]
+    assert pace_of(moved).work_ns == 3 * S
+
+
+def test_each_moved_cut_keeps_its_heal():
+    for moved in with_simpler_start(*long_plan(), LANDMARKS):
+        cuts = [fault for fault in faults_with_ends(moved) if isinstance(moved.triggered[fault[0]].mutation, Partition)]
+        assert all(len(fault) == 2 for fault in cuts)
+
+
+def test_an_old_start_goes_first():
+    scenario, aimed = long_plan(WorkloadPace(work_ns=30 * S, age_ns=130 * S))
+    young = next(with_simpler_start(scenario, aimed, LANDMARKS))
+    assert (pace_of(young).age_ns, young.triggered) == (0, scenario.triggered)
+
+
+@pytest.mark.slow
+def test_a_search_shrinks_a_dense_plan():
+    _, failure = search_of(cases.forgets)
+    assert [entry.mutation.kind for entry in failure.scenario.triggered] == ["restart"]
+    assert pace_of(failure.scenario).work_ns <= 3 * S

@@ -1,0 +1,212 @@
+"""The examples of a workload: probes, dense plans, old starts and destructive faults."""
+
+from itertools import islice
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+import simharness as sim
+from simharness.search import session_options
+from simharness.search.nemesis.minority import Minority
+from simharness.search.nemesis.plans import kinds_of_turn, turns_per_round
+from simharness.search.options import Options
+from simharness.services.faults.fault_blocks import forbidden_faults
+from simharness.services.faults.planned_example import Findings, Isolation, Outline, PlanChoices, WorkloadOutline
+from simharness.services.shared.service_table import WorkloadPace
+from simharness.services.shared.world_requests import DEFAULT_FAULTS
+from simharness.simulator.plugins.registry import KINDS
+from simharness.simulator.scenario.faults.disks import DiskCorruption
+from simharness.simulator.scenario.faults.peers import Restart
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
+from tests.services.apps import plan_cases as cases
+from tests.services.test_nemesis import job_of
+from tests.services.test_planner import plan
+
+S = sim.NS_PER_S
+MEMBERS = ("db-1", "db-2", "db-3")
+
+
+@pytest.fixture(autouse=True)
+def _session_without_files():
+    with session_options.using(Options()):
+        yield
+
+
+def planned_examples(count, *, failover_ns=3 * S, cluster=MEMBERS, seconds=0, **options):
+    """Plan for a made-up system, whose failover shows in each isolation that is long enough."""
+    isolations = [Isolation((member,), MEMBERS, 0, 10 * S) for member in cluster]
+    outline = Outline(cluster, (4 * S,), WorkloadOutline(seconds * S, leader="db-2" if cluster else None))
+
+    def run(planned):
+        is_seen = planned.isolation and planned.isolation.duration_ns > failover_ns
+        return Findings(
+            has_returned=True,
+            outline=outline,
+            isolations=isolations,
+            blocks=[{"outage_ns": 70 * S}],
+            failovers_ns=[failover_ns] if is_seen else [],
+        )
+
+    return plan(run, count, **options)[1]
+
+
+@pytest.mark.parametrize(
+    ("failover_seconds", "probes", "assumed_ms"), [(3, [10], 3_000), (30, [10, 70], 30_000), (99, [10, 70], 2_000)]
+)
+def test_probes_isolate_the_leader_until_a_failover_shows(failover_seconds, probes, assumed_ms):
+    _baseline, *examples = planned_examples(6, failover_ns=failover_seconds * S)
+    isolations = [planned.isolation for planned in examples if planned.isolation]
+    assert [(isolation.near, isolation.duration_ns // S) for isolation in isolations] == [
+        (("db-2",), n) for n in probes
+    ]
+    plans = examples[len(probes) :]
+    assert {planned.choices.failover_ms for planned in plans} == {assumed_ms}
+    assert all(planned.pace.work_ns > 4 * assumed_ms * sim.NS_PER_MS for planned in plans)
+
+
+def test_a_single_server_gets_plans():
+    _baseline, *examples = planned_examples(25, cluster=())
+    assert [planned.choices.turn for planned in examples] == list(range(24))
+
+
+def test_a_search_for_all_faults_takes_the_list_first():
+    _baseline, _probe, *examples = planned_examples(5, favours_list=True)
+    assert [planned.isolation.near for planned in examples] == [(member,) for member in MEMBERS]
+
+
+def test_the_seconds_of_the_test_stay():
+    assert {planned.pace.work_ns for planned in planned_examples(20, seconds=7) if planned.pace} == {0}
+
+
+def test_old_starts_are_equal_until_their_faults_and_long_outages_come_late():
+    examples = planned_examples(40, shares_starts=True)
+    old = [planned for planned in examples if planned.pace and planned.pace.age_ns]
+    assert len(old) > 3
+    assert len({(planned.start, planned.draw_seed, replace(planned.pace, work_ns=0)) for planned in old}) == 1
+    assert len({planned.own_seed for planned in old}) == len(old)
+    long = [(index, planned) for index, planned in enumerate(examples) if planned.choices.long_outage_ms]
+    assert [planned.choices.long_outage_ms for _, planned in long] == [20_000, 70_000, 40_000]
+    assert all(index > 10 and planned.pace.work_ns > planned.choices.long_outage_ms * 10**6 for index, planned in long)
+
+
+@given(st.lists(st.sampled_from(DEFAULT_FAULTS), min_size=1, unique=True), st.integers(0, 50))
+def test_successive_turns_have_each_kind_once(kinds, first):
+    turns = [kinds_of_turn(kinds, first + turn) for turn in range(turns_per_round(kinds))]
+    assert sorted(kind for due in turns for kind in due) == sorted(kinds)
+    assert max(map(len, turns)) <= 3
+
+
+@given(st.integers(1, 7), st.lists(st.integers(0, 6)))
+def test_a_minority_is_never_exceeded(size, numbers):
+    minority = Minority({**{str(number): "db" for number in range(size)}, "api": "api"})
+    asked = [str(number % size) for number in numbers]
+    hit = {minority.redirect(peer) for peer in asked}
+    assert len(hit) == min(len(set(asked)), max(1, (size - 1) // 2))
+    assert minority.redirect("api") == "api"
+
+
+def dense_plans(test, pace=WorkloadPace(work_ns=12 * S, timeout_ns=S), long_outage_ms=0):  # noqa: B008  # it is frozen
+    outline = job_of(test)(KINDS).findings.outline
+    for turn in range(100):
+        choices = PlanChoices(turn, failover_ms=1_500, long_outage_ms=long_outage_ms)
+        yield job_of(test, str(turn), has_random_faults=True, outline=outline, choices=choices, pace=pace)(KINDS)
+
+
+def faults_of(finished):
+    scenario = finished.run.scenario
+    return [entry.mutation for entry in scenario.triggered if not entry.mutation.is_end(scenario)]
+
+
+def time_of(run, kind):
+    return run.trace.of_kind(kind)[0].at_ns
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("test", "seconds"),
+    [(cases.fails_over_quickly, 1), pytest.param(cases.fails_over_slowly, 14, marks=pytest.mark.nightly)],
+)
+def test_the_measured_failover_follows_the_timeout_of_the_system(test, seconds):
+    searchable = test.searchable()
+    planner = searchable.planner(0)
+    while not (planned := next(planner.examples())).has_random_faults:
+        planner.tell(searchable.draw(planned)(KINDS).findings)
+    assert seconds * 1_000 <= planned.choices.failover_ms <= seconds * 1_000 + 1_500
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [1, pytest.param(40, marks=pytest.mark.nightly)])
+def test_dense_plans_pass_correct_code_and_replay_from_their_files(count):
+    kinds = set()
+    changes = 0
+    for finished in islice(dense_plans(cases.fails_over_quickly), count):
+        run = finished.run
+        assert [verdict.outcome for verdict in run.verdicts] == ["Pass"]
+        assert not list(forbidden_faults(run.scenario, run.records, run.termination.at_ns))
+        assert sim.simulate(loads(emit(run.scenario), KINDS)).digest == run.digest
+        assert round((time_of(run, "WorkloadEnded") - time_of(run, "FaultsBegan")) / S) == 12
+        assert time_of(run, "FaultsEnded") - time_of(run, "WorkloadEnded") < 15 * S
+        kinds |= {fault.kind for fault in faults_of(finished)}
+        changes += len(finished.effects.leaders) - 1
+    assert kinds >= {kind for turn in range(count) for kind in kinds_of_turn(DEFAULT_FAULTS, turn)}
+    assert changes >= 2 * count
+
+
+@pytest.mark.nightly
+def test_faults_continue_during_a_long_outage_after_an_old_start():
+    pace = WorkloadPace(age_ns=40 * S, work_ns=25 * S)
+    finished = next(dense_plans(cases.fails_over_quickly, pace, long_outage_ms=20_000))
+    run = finished.run
+    began_ns = time_of(run, "FaultsBegan")
+    assert began_ns > 40 * S
+    assert any(30 * S < event.at_ns < 40 * S for event in run.trace.of_kind("Operation"))
+    assert finished.findings.longest_outage_ns >= 20 * S
+    assert any(began_ns + 10 * S < fault.at_ns < began_ns + 20 * S for fault in finished.effects.effective)
+    assert [verdict.outcome for verdict in run.verdicts] == ["Pass"]
+
+
+@pytest.mark.slow
+def test_corruption_keeps_to_one_member_which_may_refuse_to_start():
+    has_refused = False
+    for finished in islice(dense_plans(cases.is_corrupted), 2):
+        assert len({fault.peer for fault in faults_of(finished)}) == 1
+        assert finished.findings.has_returned
+        has_refused |= bool(finished.run.trace.of_kind("ProgramErrorTolerated"))
+    assert has_refused
+
+
+@pytest.mark.nightly
+def test_a_test_can_ask_for_more_corruption():
+    finished = next(
+        each
+        for each in dense_plans(cases.is_corrupted_everywhere)
+        if len({fault.peer for fault in faults_of(each)}) > 1
+    )
+    run = finished.run
+    assert {type(fault) for fault in faults_of(finished)} == {DiskCorruption}
+    assert not list(forbidden_faults(run.scenario, run.records, run.termination.at_ns))
+    # A saved failure no longer counts once its test has stopped asking.
+    stricter = sim.simulate(
+        replace(run.scenario, test=replace(run.scenario.test, function=f"{cases.__name__}:is_corrupted"))
+    )
+    assert list(forbidden_faults(stricter.scenario, stricter.records, stricter.termination.at_ns))
+
+
+@pytest.mark.nightly
+def test_power_cuts_hit_a_minority_in_some_examples_and_more_in_others():
+    counts = set()
+    for finished in islice(dense_plans(cases.loses_power), 6):
+        counts.add(len({fault.peers for fault in faults_of(finished) if isinstance(fault, Restart)}))
+    assert {1, 3} <= counts
+
+
+@pytest.mark.slow
+def test_a_final_read_may_take_longer_than_other_calls():
+    run = job_of(cases.reads_slowly, pace=WorkloadPace(work_ns=10 * S))(KINDS).run
+    assert [event.event["error"] for event in run.trace.of_kind("Operation") if "error" in event.event][:1] == [
+        "TimeoutError: no result in 5 s"
+    ]
+    assert [verdict.outcome for verdict in run.verdicts] == ["Pass"]
