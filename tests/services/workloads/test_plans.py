@@ -155,6 +155,7 @@ def test_dense_plans_pass_correct_code_and_replay_from_their_files(count):
     assert changes >= 2 * count
 
 
+@pytest.mark.slow
 @pytest.mark.nightly
 def test_faults_continue_during_a_long_outage_after_an_old_start():
     pace = WorkloadPace(age_ns=40 * S, work_ns=25 * S)
@@ -178,6 +179,7 @@ def test_corruption_keeps_to_one_member_which_may_refuse_to_start():
     assert has_refused
 
 
+@pytest.mark.slow
 @pytest.mark.nightly
 def test_a_test_can_ask_for_more_corruption():
     finished = next(
@@ -195,6 +197,7 @@ def test_a_test_can_ask_for_more_corruption():
     assert list(forbidden_faults(stricter.scenario, stricter.records, stricter.termination.at_ns))
 
 
+@pytest.mark.slow
 @pytest.mark.nightly
 def test_power_cuts_hit_a_minority_in_some_examples_and_more_in_others():
     counts = set()
