@@ -1,0 +1,37 @@
+"""Three Nomad servers, an optional worker (a client agent, in Nomad's terms), and a plain HTTP client."""
+
+import json
+from urllib.request import Request, urlopen
+
+import simharness as sim
+
+HTTP_PORT = 4646
+
+
+def agent(config, **options):
+    command = ["nomad", "agent", f"-config={config}", "-data-dir=/peer/data", '-bind={{ GetInterfaceIP "eth0" }}']
+    files = {config: config, "/etc/passwd": "nomad_passwd"}  # Nomad needs the user `nobody`
+    # Nomad exits with 1 after SIGTERM, unless it is configured to leave the cluster.
+    stops = ["exit status 1: Caught signal"]
+    return sim.service(command, ready=HTTP_PORT, files=files, file_faults=False, tolerate=stops, **options)
+
+
+def servers():
+    return agent("nomad_server.hcl", replicas=3)
+
+
+def worker():
+    return agent("nomad_worker.hcl", after="nomad")
+
+
+class Member:
+    def __init__(self, member):
+        self.member = member
+
+    def call(self, method, path, body=None):
+        data = None if body is None else json.dumps(body).encode()
+        with urlopen(Request(f"http://{self.member}:{HTTP_PORT}/v1/{path}", data, method=method), timeout=4) as reply:
+            return json.loads(reply.read() or "null")
+
+    def is_leader(self):
+        return self.call("GET", "agent/self")["stats"]["nomad"]["leader"] == "true"
