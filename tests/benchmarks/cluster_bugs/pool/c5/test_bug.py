@@ -1,0 +1,16 @@
+from patroni_cluster import Client, cluster
+
+import simharness as sim
+
+# The numbers are only labels, and may begin again after a failover.
+SCHEMA = """
+create unlogged sequence labels;
+create table items (value int, label bigint default nextval('labels'));
+"""
+SYSTEM = cluster(SCHEMA, synchronous_mode=True, synchronous_mode_strict=True)
+
+
+@sim.test(SYSTEM)
+def test_set(world):
+    # A failover takes longer than the leader key lives, which is 20 s.
+    world.check_workload(sim.workloads.Set(), Client, members="pg", seconds=25, recovery_seconds=90)
