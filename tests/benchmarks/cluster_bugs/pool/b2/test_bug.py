@@ -1,0 +1,8 @@
+from redis_sentinel_cluster import SetClient, system
+
+import simharness as sim
+
+
+@sim.test(system)
+def test_set(world):
+    world.check_workload(sim.workloads.Set(), SetClient, members="redis")
