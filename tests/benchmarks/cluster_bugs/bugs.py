@@ -1,9 +1,13 @@
 """The bugs of the benchmark, and the installation of the versions that have them.
 
 A bug is a folder with `bug.toml` and an ordinary test in `test_bug.py`. The test finds its servers on `PATH`, and may import
-the modules of `systems/`, which start a cluster and know no bug.
+the modules of `systems/`, which start a cluster and know no bug. Most folders also have `test_witness.py`, whose
+hand-placed faults show the symptom. No search uses it.
+
+The twenty bugs of `tuning/` and `sealed/` were sorted by `report`, shuffled by `random.Random(123)`, and split in half.
 """
 
+import fcntl
 import hashlib
 import os
 import shutil
@@ -73,7 +77,7 @@ def read_bug(folder: Path) -> Bug:
 def copy_project(folder: Path, destination: Path) -> None:
     """Put the files of a bug beside those of `systems/`, as they would be in a user's project."""
     for source in (HERE / "systems", folder):
-        shutil.copytree(source, destination, dirs_exist_ok=True)
+        shutil.copytree(source, destination, dirs_exist_ok=True, ignore=shutil.ignore_patterns(".*", "__pycache__"))
 
 
 def _folder_of(packages: tuple[str, ...]) -> Path:
@@ -82,7 +86,10 @@ def _folder_of(packages: tuple[str, ...]) -> Path:
 
 def _install(folder: Path, *command: str | Path) -> None:
     is_complete = folder / "installed"
-    if not is_complete.exists():
-        shutil.rmtree(folder, ignore_errors=True)
-        subprocess.run(command, check=True)
-        is_complete.touch()
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    with folder.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # two benchmarks may run at once
+        if not is_complete.exists():
+            shutil.rmtree(folder, ignore_errors=True)
+            subprocess.run(command, check=True)
+            is_complete.touch()

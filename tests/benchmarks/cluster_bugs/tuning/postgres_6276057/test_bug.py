@@ -12,5 +12,4 @@ SYSTEM = cluster(SCHEMA, synchronous_mode=True, synchronous_mode_strict=True)
 
 @sim.test(SYSTEM)
 def test_set(world):
-    # A failover takes longer than the leader key lives, which is 20 s.
-    world.check_workload(sim.workloads.Set(), Client, members="pg", seconds=25, recovery_seconds=90)
+    world.check_workload(sim.workloads.Set(), Client, members="pg", recovery_seconds=90)
