@@ -190,11 +190,10 @@ def check_cold(example: Example, kinds: KindRegistry, test_id: str) -> Failure |
     return divergence_failure(run.scenario, tuple(difference.splitlines()), test_id=test_id)
 
 
-@using_snapshots()
-def digest_from_snapshot(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> str | None:
-    """Run a scenario with snapshots, and return its digest. An aborted run has none."""
-    run = simulate(scenario, kinds, catch_abort=True, limits=limits)
-    return run.digest if run.abort is None else None
+def run_from_snapshot(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> Example:
+    """Like `run_example`, but the run may resume from a snapshot."""
+    with using_snapshots() as use:
+        return run_example(scenario, kinds, limits)._replace(snapshots=use)
 
 
 def _compare_branched_with_cold(example: Example, kinds: KindRegistry, test_id: str) -> Failure | None:

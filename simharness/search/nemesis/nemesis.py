@@ -11,6 +11,7 @@ from typing import Final
 from simharness.search.draws._hypothesis import Draws
 from simharness.search.example.fault_injector import FaultInjector
 from simharness.search.example.simulation import Simulation
+from simharness.search.nemesis.dense_plans import draw_dense_plan
 from simharness.search.nemesis.injection import StepInjector
 from simharness.search.nemesis.plans import Cue, Incident, Plan, Window, draw_plan
 from simharness.search.nemesis.subject import Moment, Subject
@@ -61,7 +62,8 @@ class Nemesis(FaultInjector):
         if window is None:
             self._execution = None
         elif self._execution is None or self._execution.window is not window:
-            self._execution = _Execution(draw_plan(self._draws, window), window, self._run, self._subject)
+            draw = draw_dense_plan if window.failover_ms else draw_plan
+            self._execution = _Execution(draw(self._draws, window), window, self._run, self._subject)
 
 
 class _Track:

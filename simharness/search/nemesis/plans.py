@@ -16,16 +16,14 @@ resolved only during the run. For example, this plan has two incidents:
 A *window* is the part of a run in which faults are allowed: an example of a property until its quiet
 phase, or one `world.faults` block. A plan is repeated until its window ends.
 
-The window of a workload is long, and *dense*: its plan draws new kinds every few incidents, and most plans
-have *noise*, a second series of incidents with faults that leave the members running and connected.
+The window of a workload is long, and *dense*; see `dense_plans.py`.
 
 In the tuples of choices below, a value is repeated to make it more likely. `python -m tests.benchmarks.plan_hits`
 measures those weights.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from enum import Enum, auto
-from itertools import cycle, islice
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
@@ -120,6 +118,7 @@ class Plan(NamedTuple):
     """When the first incident begins to wait for its cue, counted from the start of the window."""
     incidents: tuple[Incident, ...]
     noise: tuple[Incident, ...] = ()
+    """A second series, which runs beside `incidents`."""
     keeps_power_of_majority: bool = False
     """Whether only a minority may lose unsynced data. Otherwise the bug of a total power cut could hide the others."""
 
@@ -151,7 +150,8 @@ class Window(NamedTuple):
     long_outage_ms: int = 0
     """The duration of an outage in the background, or 0 for none."""
     max_duration_ms: int = 0
-    """If the window is dense: the longest duration that the test allows."""
+    max_down_ms: int = 0
+    """If the window is dense: the highest `duration_ms` and `down_ms` that the test allows."""
     last_end_ns: int = U63_MAX
     """Longer incidents are shortened to end at this time, so that the run does not go on idle."""
     has_one_server: bool = False
@@ -161,14 +161,18 @@ class Window(NamedTuple):
     power_groups: Mapping[str, str] = MappingProxyType({})
     """As in `Minority`, for the peers that lose unsynced data in a restart."""
 
+    @property
+    def fault_kinds(self) -> list[str]:
+        """The allowed kinds, without those of repairs."""
+        return [kind for kind in dict.fromkeys(self.allowed.kinds) if kind not in ENDS]
+
 
 MAX_KINDS: Final = 3
 _KIND_COUNTS: Final = (1, 2, 2, MAX_KINDS)
 """Few kinds per example make it likely that two particular faults meet (swarm testing, Groce et al. 2012)."""
-_REBOOTS: Final = (Restart, DiskCorruption)
+REBOOTS: Final = (Restart, DiskCorruption)
 """The faults whose duration is the time for which a peer is down."""
-_HALTS: Final = (PeerPause, PeerStop, *_REBOOTS)
-_OUTAGES: Final = (Cut, *_HALTS)
+HALTS: Final = (PeerPause, PeerStop, *REBOOTS)
 _FURTHER_INCIDENTS: Final = (0, 5, 5)
 """Some bugs need the same incident many times. The others are found sooner if the incidents differ."""
 _HAS_KIND: Final = (True, True, True, False)
@@ -196,108 +200,46 @@ _CANDIDATES: Final = 3
 """How many durations are drawn in order to choose the most suitable one."""
 _DUE_GAP_PERCENT: Final = 30
 """The incidents of due kinds follow each other closely, so that they all fit into the window."""
-_SERIES_LENGTH: Final = 6
-"""How many incidents of a dense plan share their kinds."""
-_HAS_FAILOVER: Final = (False, True, True)
-"""Whether an incident of a dense plan follows a change of leader. Most bugs need one, and overlapping faults prevent it."""
-_HITS_SUCCESSOR: Final = (False, True)
-_FAILOVER_PERCENT: Final = 70
-"""About this share of the leader's outage passes until it has a successor."""
-_MILD_DELAYS_MS: Final = (20, 50, 100)
-_HAS_NOISE: Final = (True, True, True, False)
-_NOISE_LENGTH_MS: Final = 500
-_NOISE_INCIDENTS: Final = 24
 
 
 def draw_plan(draws: Draws, window: Window) -> Plan:
-    """Draw the plan of a window, which must allow a fault."""
-    allowed_kinds = [kind for kind in dict.fromkeys(window.allowed.kinds) if kind not in ENDS]
-    if window.failover_ms:
-        plan = _draw_dense_plan(draws, allowed_kinds, window)
-    else:
-        incidents = _draw_due_incidents(draws, window)
-        incidents = incidents or _draw_series(draws, _draw_kinds(draws, allowed_kinds, window), window)
-        # Begin in the first quarter of the work, so that the system has something left to do afterwards.
-        start_ms = window.work_ns // NS_PER_MS * draws.pick(range(POOL)) // (4 * POOL)
-        plan = Plan(_draw_background(draws, window), start_ms, tuple(incidents))
-    return plan._replace(keeps_power_of_majority=len(window.power_groups) > 1 and draws.pick((False, True)))
+    """Draw the plan of a window that is not dense. It must allow a fault."""
+    incidents = _draw_due_incidents(draws, window)
+    incidents = incidents or draw_series(draws, draw_kinds(draws, window.fault_kinds, window), window)
+    # Begin in the first quarter of the work, so that the system has something left to do afterwards.
+    start_ms = window.work_ns // NS_PER_MS * draws.pick(range(POOL)) // (4 * POOL)
+    background = _draw_background(draws, window)
+    return Plan(background, start_ms, tuple(incidents), keeps_power_of_majority=draw_power_limit(draws, window))
+
+
+def draw_power_limit(draws: Draws, window: Window) -> bool:
+    """Draw `Plan.keeps_power_of_majority`."""
+    return len(window.power_groups) > 1 and draws.pick((False, True))
 
 
 def _draw_due_incidents(draws: Draws, window: Window) -> list[Incident]:
     """Draw incidents that have each due kind once."""
     kinds = draws.shuffled(window.due_kinds)
     groups = [kinds[first : first + MAX_KINDS] for first in range(0, len(kinds), MAX_KINDS)]
-    incidents = [_draw_incident(draws, group, window) for group in groups]
+    incidents = [draw_incident(draws, group, window) for group in groups]
     if len(incidents) > 1:
         return [incident._replace(gap_percent=_DUE_GAP_PERCENT) for incident in incidents]
     return incidents
 
 
-def _draw_series(draws: Draws, kinds: Sequence[str], window: Window) -> list[Incident]:
+def draw_series(draws: Draws, kinds: Sequence[str], window: Window) -> list[Incident]:
     """Draw one incident with all these kinds, and often further incidents with some of them."""
-    incidents = [_draw_incident(draws, kinds, window)]
+    incidents = [draw_incident(draws, kinds, window)]
     for _ in range(draws.pick(_FURTHER_INCIDENTS)):
         some_kinds = [kind for kind in kinds if draws.pick(_HAS_KIND)]
-        incidents.append(_draw_incident(draws, some_kinds or kinds, window))
+        incidents.append(draw_incident(draws, some_kinds or kinds, window))
     return incidents
 
 
-def _draw_dense_plan(draws: Draws, allowed_kinds: Sequence[str], window: Window) -> Plan:
-    """Draw several series of incidents, and the noise. The due kinds join the first series, or else make the noise."""
-    main_kinds = [kind for kind in allowed_kinds if not _is_noise(kind)] or allowed_kinds
-    due_kinds = [kind for kind in window.due_kinds if kind in main_kinds]
-    noise_kinds = [kind for kind in window.due_kinds if kind not in main_kinds]
-
-    incidents: list[Incident] = []
-    # An incident seldom takes less than half a failover, so these fill the window.
-    while len(incidents) * window.failover_ms * NS_PER_MS < 2 * window.work_ns:
-        kinds = [*dict.fromkeys((*due_kinds, *_draw_kinds(draws, main_kinds, window)))][:MAX_KINDS]
-        due_kinds = []
-        for incident in islice(cycle(_draw_series(draws, kinds, window)), _SERIES_LENGTH):
-            incidents += _draw_failover(draws, kinds, incident, window) if draws.pick(_HAS_FAILOVER) else [incident]
-    # Even a short fault can start an election, which needs time to end.
-    incidents = [incident._replace(min_length_ms=window.failover_ms) for incident in incidents]
-
-    noise_count = _NOISE_INCIDENTS if draws.pick(_HAS_NOISE) else len(noise_kinds)
-    noise = [_draw_noise(draws, kind, window) for kind in islice(cycle(noise_kinds), noise_count)]
-    start_ms = window.failover_ms * draws.pick(range(POOL)) // (4 * POOL)
-    background = (*_draw_mild_background(draws, window), *_draw_long_outage(draws, allowed_kinds, window))
-    return Plan(background, start_ms, tuple(incidents), tuple(noise))
-
-
-def _draw_noise(draws: Draws, kind: str, window: Window) -> Incident:
-    """Draw a short fault that does not wait for the system, so that it can also hit an election."""
-    incident = _draw_incident(draws, [kind], window)
-    (step,) = incident.steps
-    return incident._replace(
-        cue=incident.cue if window.allowed.events != () else draws.pick((Cue.MESSAGE, Cue.TIME)),
-        steps=(step._replace(duration_ms=_draw_at_least(draws, window.allowed.duration_ms, 0)),),
-        min_length_ms=_NOISE_LENGTH_MS,
-    )
-
-
-def _draw_failover(draws: Draws, kinds: Sequence[str], sequel: Incident, window: Window) -> list[Incident]:
-    """Return an outage of the leader that outlasts a failover, and then `sequel`, which lets that failover end."""
-    outage_kinds = [kind for kind in kinds if issubclass(fault_class(kind), _OUTAGES)]
-    if not outage_kinds or window.has_one_server:
-        return [sequel]
-    outage = _draw_incident(draws, [draws.pick(outage_kinds)], window)
-    (step,) = outage.steps
-    durations = window.allowed.down_ms if issubclass(fault_class(step.kind), _REBOOTS) else window.allowed.duration_ms
-    step = step._replace(role=Role.LEADER, duration_ms=_draw_at_least(draws, durations, window.failover_ms + 1))
-    if window.allowed.events == ():
-        sequel = sequel._replace(cue=Cue.LEADER_CHANGE) if draws.pick(_HITS_SUCCESSOR) else sequel
-    return [outage._replace(steps=(step,)), sequel._replace(gap_percent=max(_FAILOVER_PERCENT, sequel.gap_percent))]
-
-
-def _draw_at_least(draws: Draws, durations: Ints, least_ms: int) -> int:
+def draw_at_least(draws: Draws, durations: Ints, least_ms: int) -> int:
     """Return the shortest of a few durations that is long enough, or else the longest."""
     candidates = sorted([draws(durations) for _ in range(_CANDIDATES)])
     return next((ms for ms in candidates if ms >= least_ms), candidates[-1])
-
-
-def _is_noise(kind: str) -> bool:
-    return fault_class(kind).plan_weight == 1 and not issubclass(fault_class(kind), _OUTAGES)
 
 
 def _weight_of(kind: str, window: Window) -> int:
@@ -305,7 +247,7 @@ def _weight_of(kind: str, window: Window) -> int:
     return 1 if window.has_listed_faults or only_delays_clients else fault_class(kind).plan_weight
 
 
-def _draw_kinds(draws: Draws, kinds: Sequence[str], window: Window) -> list[str]:
+def draw_kinds(draws: Draws, kinds: Sequence[str], window: Window) -> list[str]:
     """Draw a few different kinds."""
     candidates = [kind for kind in kinds for _ in range(_weight_of(kind, window))]
     chosen = []
@@ -315,7 +257,8 @@ def _draw_kinds(draws: Draws, kinds: Sequence[str], window: Window) -> list[str]
     return chosen
 
 
-def _draw_incident(draws: Draws, kinds: Sequence[str], window: Window) -> Incident:
+def draw_incident(draws: Draws, kinds: Sequence[str], window: Window) -> Incident:
+    """Draw an incident with one step of each kind."""
     allowed = window.allowed
     cue = draws.pick(_cues_of(window))
     if allowed.events != ():  # the test has chosen its own cues, or has turned them off
@@ -325,7 +268,7 @@ def _draw_incident(draws: Draws, kinds: Sequence[str], window: Window) -> Incide
     steps: list[Step] = []
     delays_ms = sorted([draws.pick(_DELAYS_MS) for _ in kinds])
     for kind, delay_ms in zip(draws.shuffled(kinds), delays_ms, strict=True):
-        if issubclass(fault_class(kind), _REBOOTS):
+        if issubclass(fault_class(kind), REBOOTS):
             # Keep it short, so that the peer is back while the others still rely on its promises.
             duration_ms = min([draws(allowed.down_ms) for _ in range(_CANDIDATES)])
         else:
@@ -350,7 +293,7 @@ def _draw_role(draws: Draws, cue: Cue, kind: str, previous: Step | None) -> Role
         if cue is Cue.MESSAGE:
             return draws.pick((Role.ACTOR, Role.RECEIVER))
         return draws.pick((Role.ACTOR, Role.ACTOR, role))
-    if issubclass(fault_class(kind), _HALTS) and issubclass(fault_class(previous.kind), _HALTS):
+    if issubclass(fault_class(kind), HALTS) and issubclass(fault_class(previous.kind), HALTS):
         return _COUNTERPARTS.get(
             previous.role, Role.LEADER
         )  # on one peer, the second fault would only replace the first
@@ -366,26 +309,9 @@ def _draw_background(draws: Draws, window: Window) -> tuple[Step, ...]:
     for kind in window.allowed.kinds:
         if fault_class(kind).is_background and draws.pick(chances):
             # It should last as long as the work, and not much longer.
-            duration_ms = _draw_at_least(draws, window.allowed.duration_ms, work_ms)
+            duration_ms = draw_at_least(draws, window.allowed.duration_ms, work_ms)
             steps.append(Step(kind, draws.pick((Role.ANY_PEER, Role.LEADER)), 0, duration_ms, draws(seeds())))
     return tuple(steps)
-
-
-def _draw_mild_background(draws: Draws, window: Window) -> Iterator[Step]:
-    """Draw background faults that last for a whole dense window, and so must let the system work."""
-    duration_ms = min(window.work_ns // NS_PER_MS, window.max_duration_ms)
-    for kind in window.allowed.kinds:
-        if fault_class(kind).is_background and draws.pick((False, False, True)):
-            role = draws.pick((Role.ALL, Role.LEADER, Role.FOLLOWER))
-            yield Step(kind, role, 0, duration_ms, draws(seeds()), max_delay_ms=draws.pick(_MILD_DELAYS_MS))
-
-
-def _draw_long_outage(draws: Draws, allowed_kinds: Sequence[str], window: Window) -> tuple[Step, ...]:
-    kinds = [kind for kind in allowed_kinds if issubclass(fault_class(kind), _OUTAGES)]
-    if not (window.long_outage_ms and kinds):
-        return ()
-    role = draws.pick((Role.LEADER, Role.FOLLOWER, Role.MINORITY))
-    return (Step(_draw_kinds(draws, kinds, window)[0], role, 0, window.long_outage_ms, draws(seeds())),)
 
 
 def kinds_of_turn(kinds: Sequence[str], turn: int) -> tuple[str, ...]:

@@ -290,6 +290,8 @@ class BaselinePlanner(Planner):
             # `mark_tried` overrides this below if the fault had an effect.
             queued.entry.status = EntryStatus.REJECTED if findings.is_rejected else EntryStatus.NO_EFFECT
             fault_list.log.turns[queued.key] = findings.has_effect and not findings.is_rejected
+        if self._workload is not None:
+            self._workload.learn(findings)
         if findings.is_rejected:
             return
 
@@ -312,8 +314,6 @@ class BaselinePlanner(Planner):
         fault_list.longest_outage_ns = max(fault_list.longest_outage_ns, findings.longest_outage_ns)
         for service, has_lost in findings.has_lost_power.items():
             fault_list.has_lost_power[service] = has_lost or fault_list.has_lost_power.get(service, False)
-        if self._workload is not None:
-            self._workload.learn(findings)
 
     def _should_replace_list(self, baseline: Findings) -> bool:
         if self.fault_list.examples == 1:

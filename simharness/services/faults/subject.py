@@ -62,6 +62,7 @@ _DELAYED_WORK_NS: Final = 20 * NS_PER_S
 """Faults delay the work, so they may begin this long after it would have ended, which allows for a few timeouts."""
 _WORK_PER_DENSE_STEP_NS: Final = 250 * NS_PER_MS
 _FAILOVERS_AFTER_OWN_WORK: Final = 4
+"""How long faults may outlast the test's own `seconds`, which may be shorter than one failover."""
 _DELIVERIES_BEFORE_BLOCK: Final = 200
 """The first guess of the leader needs some earlier traffic, but not the elections during the start."""
 
@@ -159,20 +160,27 @@ class ServiceSubject:
             power_groups={peer: group for peer, group in self._groups.items() if peer in peers_with_power_loss(base)},
         )
         if failover_ms:
-            work_ns = block["workload"] or pace_of(base).work_ns or work_ns
-            has_own_durations = not {"duration_ms", "down_ms"}.isdisjoint(block.get("ranges", ()))
-            # The test's own `seconds` may be shorter than a failover.
-            tail_ns = failover_ms * NS_PER_MS * (_FAILOVERS_AFTER_OWN_WORK if block["workload"] else 1)
-            self.window = self.window._replace(
-                work_ns=work_ns,
-                last_ns=record.virtual_time_ns + work_ns,
-                max_steps=_MIN_STEPS + work_ns // _WORK_PER_DENSE_STEP_NS,
-                failover_ms=failover_ms,
-                max_duration_ms=longest_ns(block, "duration_ms") // NS_PER_MS,
-                last_end_ns=U63_MAX if has_own_durations else record.virtual_time_ns + work_ns + tail_ns,
-                has_one_server=len(self.servers) == 1,
-                long_outage_ms=self._choices.long_outage_ms,
-            )
+            self.window = self._as_dense(self.window)
+
+    def _as_dense(self, window: Window) -> Window:
+        """Return the window of a workload."""
+        block = self._block
+        failover_ms = self._choices.failover_ms
+        work_ns = block["workload"] or pace_of(self._run.base).work_ns or window.work_ns
+        last_ns = window.start_ns + work_ns
+        has_own_durations = not {"duration_ms", "down_ms"}.isdisjoint(block.get("ranges", ()))
+        tail_ns = failover_ms * NS_PER_MS * (_FAILOVERS_AFTER_OWN_WORK if block["workload"] else 1)
+        return window._replace(
+            work_ns=work_ns,
+            last_ns=last_ns,
+            max_steps=_MIN_STEPS + work_ns // _WORK_PER_DENSE_STEP_NS,
+            failover_ms=failover_ms,
+            long_outage_ms=self._choices.long_outage_ms,
+            max_duration_ms=longest_ns(block, "duration_ms") // NS_PER_MS,
+            max_down_ms=longest_ns(block, "down_ms") // NS_PER_MS,
+            last_end_ns=U63_MAX if has_own_durations else last_ns + tail_ns,
+            has_one_server=len(self.servers) == 1,
+        )
 
     def _moments_of(self, visit: Interaction) -> Iterator[Moment]:
         site = visit.site

@@ -96,7 +96,15 @@ class WorkloadPlans:
             number = (self._old_count // _EXAMPLES_PER_OLD_START).bit_length()
             self._old_count += 1
             pace = self._old_starts.setdefault(number, replace(pace, age_ns=_AGE_NS))
-            planned = replace(planned, draw_seed=f"{self._baseline.draw_seed} old {number}", start=self._baseline.start)
+            # The first old start has the arguments of the baseline, which the test is known to accept.
+            base = (
+                self._baseline
+                if number == 0
+                else replace(planned, draw_seed=f"{self._baseline.draw_seed} old {number}")
+            )
+            planned = replace(
+                planned, draw_seed=base.draw_seed, is_simplest=base.is_simplest, start=self._baseline.start
+            )
         return replace(
             planned,
             choices=PlanChoices(turn, failover_ms, long_outage_ns // NS_PER_MS),
