@@ -224,8 +224,8 @@ class _Search:
         result = self._result
         options = self._session.options
         # A search that needs no effect, such as that of an `@example`, is too short to try each allowed kind.
-        allowed_kinds = result.possible_faults if EFFECT in result.goals else []
-        kinds = sorted({*result.injected, *allowed_kinds})
+        allowed_kinds = set(result.possible_faults)
+        kinds = sorted(result.injected | allowed_kinds if EFFECT in result.goals else result.injected - allowed_kinds)
         # In a short search, an injected fault often has no effect. Mention that only if it
         # changes the verdict.
         result.requires = self._test.required(kinds if options.fail_unreached else ())

@@ -267,7 +267,7 @@ def test_a_search_starts_again_for_a_program_that_cannot() -> None:
         scenarios = sim.meshes("program", peers=1, config={"entry": "app.node:main", "args": [code], **SETTINGS})
         faults = sim.faults()
         assertions = (sim.EventCount(event_kind="ProgramFailed", max=0),)
-        max_duration_ms, quiet_ms, max_examples = 100, 2_000, 2
+        max_duration_ms, quiet_ms, max_examples = 100, 2_000, 4
 
     result, error = explore(Late)
     assert (error, result.verdict) == (None, "Pass")

@@ -161,10 +161,10 @@ def test_an_example_without_rules_keeps_its_stalls(monkeypatch: pytest.MonkeyPat
     classes = (sim.fault.Stall, sim.fault.PeerPause)
     kinds = kinds_in(*classes)
 
-    def draw_policy(_draws, allowed, scenario, *, may_skip_rules):
+    def draw_policy(_draws, allowed, scenario, _tried, *, may_skip_rules):
         always_while_working = Mock(pick=lambda chances: True)
         timing = ProgramTiming(always_while_working, allowed, scenario, may_skip_rules=may_skip_rules)
-        return Policy(allowed, kinds, False, False, 2, timing)
+        return Policy(allowed, kinds, (), False, False, 2, timing)
 
     monkeypatch.setattr(Policy, "draw", draw_policy)
     examples = SeededExamples("test", machine("lost_update", "locked", faults=sim.faults(*classes)))

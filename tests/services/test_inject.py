@@ -75,7 +75,7 @@ def test_named_faults_can_be_required_to_have_an_effect(tmp_path: Path) -> None:
     assert run_pytest(tmp_path, *options).returncode == 0
     done = run_pytest(tmp_path, *options, "--sim-fail-unreached")
     assert done.returncode == 1
-    assert "no message_loss had an effect, the search never tried disk_full" in done.stdout
+    assert "no disk_full or message_loss had an effect" in done.stdout
 
 
 @pytest.mark.slow

@@ -130,7 +130,7 @@ class Draws:
         An example can thus depend on earlier examples, and still be repeated from its choices alone.
         """
         data = self._data
-        is_replay = len(data.nodes) < len(data.prefix or ())
+        is_replay = len(data.choices) < len(data.prefix or ())
         return [data.draw_boolean(forced=None if is_replay else flag) for flag in flags]
 
     def shuffled(self, items: Sequence[_T]) -> list[_T]:
