@@ -40,7 +40,7 @@ def faults_of_block(block: Mapping[str, Any], failover_ms: int = 0) -> Faults:
         "floor_ms": durations_up_to(_MAX_LINK_DELAY_MS),
     }
     if failover_ms:
-        fitted_ms = [max(SHORTEST_OUTAGE_MS, round(failover_ms * percent // 100, -1)) for percent in _FAILOVER_PERCENTS]
+        fitted_ms = [max(SHORTEST_OUTAGE_MS, failover_ms * percent // 1_000 * 10) for percent in _FAILOVER_PERCENTS]
         delays_ms = [min(ms, _MAX_LINK_DELAY_MS) for ms in fitted_ms]
         options = {"duration_ms": pick(fitted_ms), "down_ms": pick(fitted_ms), "floor_ms": pick(sorted(set(delays_ms)))}
     options |= {name: pick(tuple(values)) for name, values in block.get("ranges", {}).items()}

@@ -7,7 +7,6 @@ Some examples have an *old start*: the clients work for minutes before the fault
 has snapshots, compactions and periodic syncs behind it. Such examples share their seed, and so one snapshot.
 """
 
-from statistics import median_low
 from typing import Final
 
 from msgspec.structs import replace
@@ -82,7 +81,8 @@ class WorkloadPlans:
         """Complete an example that has a plan and its turn."""
         turn = planned.choices.turn or 0
         usual_ns = _USUAL_FAILOVER_NS if self._outline.cluster else 0
-        failover_ns = max(_MIN_FAILOVER_NS, median_low(self._failovers_ns or [usual_ns]))
+        known_ns = sorted(self._failovers_ns) or [usual_ns]
+        failover_ns = max(_MIN_FAILOVER_NS, known_ns[(len(known_ns) - 1) // 2])  # the lower median
         failover_ms = failover_ns // NS_PER_MS
         long_outage_ns = self._next_long_outage_ns() if has_long_outage else 0
         seconds = _WORK_SECONDS[min(turn, len(_WORK_SECONDS) - 1)]
