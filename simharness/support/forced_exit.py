@@ -39,7 +39,7 @@ class ForcedExit:
         ForcedExit._innermost = self._outer
 
     def reset(self) -> None:
-        """Forget the signals so far, because the process goes on after them."""
+        """Forget the signals so far, because the process continues after them."""
         if self._timer is not None:
             self._timer.cancel()
         self._timer = None

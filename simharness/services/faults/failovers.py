@@ -42,7 +42,8 @@ class Writes:
 def outline_of_workload(effects: Effects, cluster: Sequence[str]) -> WorkloadOutline | None:
     """Describe the workload of a baseline, if it has one. `effects` must be complete."""
     events = _events_of_test(effects)
-    block = next((record for record in events if "workload" in record.event and _is_block(record)), None)
+    blocks = [record for record in events if record.event["kind"] == FAULTS_BEGAN]
+    block = next((record for record in blocks if "workload" in record.event), None)
     if block is None:
         return None
     changes = _leader_changes(effects, cluster)
@@ -70,10 +71,6 @@ def failovers_ns(effects: Effects, cluster: Sequence[str]) -> Iterator[int]:
 
 def _events_of_test(effects: Effects) -> list[EventRecord]:
     return [record for record in effects.events if isinstance(record, EventRecord) and record.host_id == TEST_PEER]
-
-
-def _is_block(record: EventRecord) -> bool:
-    return bool(record.event["kind"] == FAULTS_BEGAN)
 
 
 def _call_times_ns(events: Iterable[EventRecord]) -> Iterator[int]:

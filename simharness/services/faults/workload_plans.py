@@ -96,15 +96,9 @@ class WorkloadPlans:
             number = (self._old_count // _EXAMPLES_PER_OLD_START).bit_length()
             self._old_count += 1
             pace = self._old_starts.setdefault(number, replace(pace, age_ns=_AGE_NS))
-            # The first old start has the arguments of the baseline, which the test is known to accept.
-            base = (
-                self._baseline
-                if number == 0
-                else replace(planned, draw_seed=f"{self._baseline.draw_seed} old {number}")
-            )
-            planned = replace(
-                planned, draw_seed=base.draw_seed, is_simplest=base.is_simplest, start=self._baseline.start
-            )
+            planned = replace(planned, draw_seed=f"{self._baseline.draw_seed} old {number}", start=self._baseline.start)
+            if number == 0:  # the test is known to accept the arguments of the baseline
+                planned = replace(planned, draw_seed=self._baseline.draw_seed, is_simplest=self._baseline.is_simplest)
         return replace(
             planned,
             choices=PlanChoices(turn, failover_ms, long_outage_ns // NS_PER_MS),
