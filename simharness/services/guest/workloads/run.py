@@ -343,7 +343,7 @@ class WorkloadRun:
         refusing = [client.member for client in silent if client.member in corrupted]
         members = [member for member in self._settings.members if member not in refusing]
         if not members:
-            raise NothingToJudge("no member answers the final reads, which is allowed after a file was corrupted")
+            return []  # the test fails, because rejecting the example would hide a violation in its history
         self._settings = self._settings._replace(members=members)
         moving = [client for client in self._clients if client.member in refusing]
         for client in moving:
