@@ -52,6 +52,8 @@ WORKLOAD_ENDED: Final = "WorkloadEnded"
 FAULTS_ENDED: Final = "FaultsEnded"
 FAULT_INJECTED: Final = "FaultInjected"
 """The test injected `fault` by hand. The record of the mutation does not say who asked for it."""
+FAULT_WITHOUT_EFFECT: Final = "FaultWithoutEffect"
+"""The `apply` of a user's fault has returned False, or has raised. The fields are those of `FaultApplied`."""
 EVENTS_READ: Final = "EventsRead"
 """The test first asked `world.events` for the event kind in the field `of`.
 
@@ -120,6 +122,7 @@ def is_test_event(kind: str) -> bool:
         FAULTS_ENDED,
         WORKLOAD_FAILED,
         FAULT_INJECTED,
+        FAULT_WITHOUT_EFFECT,
         EVENTS_READ,
         LINES_VISITED,
         CHECK_BEGAN,

@@ -86,7 +86,7 @@ class StepInjector:
         target, faults = resolved
         if at_ns < self._ends_ns.get((step.kind, target), 0):
             return target  # it still has this fault
-        if step.kind in _CUTS and at_ns < self._background_heal_ns:
+        if subject.has_backlog_of(step.kind) or (step.kind in _CUTS and at_ns < self._background_heal_ns):
             return target
         if step.kind in _CUTS and not self._incident_has_cut:
             self._ends_ns = {key: ends_ns for key, ends_ns in self._ends_ns.items() if key[0] not in _CUTS}

@@ -53,6 +53,9 @@ class Subject(Protocol):
     def advance_once(self, limit_ns: int) -> Sequence[Moment]:
         """Advance the run a little, at most until `limit_ns`, and return what has happened."""
 
+    def has_backlog_of(self, kind: str) -> bool:
+        """Tell whether a further fault of this kind would only wait behind others."""
+
     def inject(self, mutation: Mutation, trigger: After | None) -> None:
         """Add a fault or a repair, dated now or later, to the run."""
 

@@ -17,6 +17,7 @@ adds faults that are timed from `FaultsBegan` only until `WorkloadEnded`.
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -29,6 +30,7 @@ from simharness.processes.shared.interactions import (
     interaction_of,
 )
 from simharness.processes.shared.service_events import (
+    FAULT_WITHOUT_EFFECT,
     FAULTS_BEGAN,
     FAULTS_ENDED,
     LEADER_NAMED,
@@ -46,11 +48,13 @@ from simharness.services.faults.clusters import replica_groups
 from simharness.services.faults.failovers import Writes
 from simharness.services.faults.planned_example import Outline, PlanChoices
 from simharness.services.faults.variant_faults import IN_FLIGHT_NS, peers_with_power_loss, with_grace
+from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.service_table import pace_of
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.run import kinds_of
+from simharness.simulator.scenario.faults.custom import FAULT_APPLIED
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.triggers import After, Triggered
 from simharness.support.units import NS_PER_MS, NS_PER_S, U63_MAX
@@ -63,6 +67,8 @@ _DELAYED_WORK_NS: Final = 20 * NS_PER_S
 _WORK_PER_DENSE_STEP_NS: Final = 250 * NS_PER_MS
 _FAILOVERS_AFTER_OWN_WORK: Final = 4
 """How long faults may outlast the test's own `seconds`, which may be shorter than one failover."""
+_MAX_UNFINISHED: Final = 2
+"""The user's own faults run one at a time, and take as long as they need. One may wait behind the one that runs."""
 _DELIVERIES_BEFORE_BLOCK: Final = 200
 """The first guess of the leader needs some earlier traffic, but not the elections during the start."""
 
@@ -93,6 +99,8 @@ class ServiceSubject:
         self._visit_counts = Counter[Site]()
         """The visits so far. Like a trigger's `nth`, it counts across blocks."""
         self._message_counts = MessageCounts()
+        self._unfinished: list[tuple[str, str]] = []
+        """The kind and the peer of each injected `ServiceFault` whose `apply` has not ended."""
 
     @property
     def leader(self) -> str | None:
@@ -125,6 +133,9 @@ class ServiceSubject:
             self.is_working = False
         elif kind == FAULTS_ENDED:
             self.window = None
+        elif kind in (FAULT_APPLIED, FAULT_WITHOUT_EFFECT):
+            with suppress(ValueError):  # the test has injected this fault itself
+                self._unfinished.remove((record.event["fault"], record.event["peer"]))
         elif self._writes.is_acknowledged_by(record.event):
             self.served_ns = record.virtual_time_ns
 
@@ -217,9 +228,15 @@ class ServiceSubject:
             if delivery.source in cluster and delivery.target in cluster:
                 self._leaders.guess(delivery.source, delivery.target, delivery.sent_at_ns, delivery.at_ns)
 
+    def has_backlog_of(self, kind: str) -> bool:
+        """Tell whether this is a kind of the user's, and enough of those are unfinished."""
+        return len(self._unfinished) >= _MAX_UNFINISHED and issubclass(fault_class(kind), ServiceFault)
+
     def inject(self, mutation: Mutation, trigger: After | None) -> None:
         """Add a mutation that follows `trigger`, which has just occurred, or else the start of the block."""
         assert self.window is not None
+        if isinstance(mutation, ServiceFault):
+            self._unfinished.append((mutation.kind, mutation.peer))
         event_ns = self._run.now_ns - 1
         if trigger is None:
             trigger = After(event=FAULTS_BEGAN, nth=self._block_count)

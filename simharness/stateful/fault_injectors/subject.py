@@ -117,6 +117,11 @@ class PropertySubject:
             if record.event["kind"] in named_events:
                 yield Moment(Cue.EVENT, record.host_id)
 
+    def has_backlog_of(self, kind: str) -> bool:
+        """Return False, because each fault of a property takes effect at its time."""
+        del kind
+        return False
+
     def inject(self, mutation: Mutation, trigger: After | None) -> None:
         """Add a mutation at its time. No moment of a property has a trigger."""
         del trigger

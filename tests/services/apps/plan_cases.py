@@ -53,6 +53,26 @@ def loses_power(world):
     world.check_workload(Adds(), Client, faults=world.faults(sim.fault.Restart, sim.fault.ProcessExit))
 
 
+@sim.test(cluster(1, restart="no"))
+def has_its_only_member_corrupted(world):
+    faults = world.faults(sim.fault.DiskCorruption, services=["db-1"])
+    world.check_workload(Adds(), Client, members=["db-1"], faults=faults, recovery_seconds=3)
+
+
+class Slow(sim.fault.ServiceFault, frozen=True):
+    has_effect: bool
+    drawn_from = {"has_effect": (False, True)}
+
+    def apply(self, world):
+        time.sleep(4)
+        return self.has_effect
+
+
+@sim.test(cluster(1))
+def has_a_slow_fault(world):
+    world.check_workload(Adds(), Client, faults=world.faults(Slow))
+
+
 class SlowReader(toy_store.Client):
     """Its read takes longer with each element, as if it fetched them one by one."""
 

@@ -181,6 +181,29 @@ def test_corruption_keeps_to_one_member_which_may_refuse_to_start():
 
 @pytest.mark.slow
 @pytest.mark.nightly
+def test_corruption_hits_the_first_leader_and_others():
+    victims = {faults_of(finished)[0].peer for finished in islice(dense_plans(cases.is_corrupted), 8)}
+    assert {"db-1"} < victims
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
+def test_a_workload_fails_if_corruption_silences_its_only_member():
+    plans = islice(dense_plans(cases.has_its_only_member_corrupted), 8)
+    failures = next(filter(None, (finished.run.trace.of_kind("WorkloadFailed") for finished in plans)))
+    assert "db-1 does not answer after the corruption of a file" in failures[0].event["note"]
+
+
+@pytest.mark.slow
+def test_slow_faults_of_the_user_do_not_pile_up():
+    run = next(dense_plans(cases.has_a_slow_fault)).run
+    ends = [*run.trace.of_kind("FaultApplied"), *run.trace.of_kind("FaultWithoutEffect")]
+    assert len(ends) >= 3
+    assert max(end.at_ns for end in ends) < time_of(run, "WorkloadEnded") + 2 * 4 * S
+
+
+@pytest.mark.slow
+@pytest.mark.nightly
 def test_a_test_can_ask_for_more_corruption():
     finished = next(
         each

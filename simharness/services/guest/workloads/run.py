@@ -342,8 +342,9 @@ class WorkloadRun:
         corrupted = [event["peer"] for event in untagged(call_orchestrator(GetEvents(FILE_CORRUPTED)))]
         refusing = [client.member for client in silent if client.member in corrupted]
         members = [member for member in self._settings.members if member not in refusing]
-        if not members:
-            return []  # the test fails, because rejecting the example would hide a violation in its history
+        if not members:  # rejecting the example would hide a violation in its history
+            note = f"{refusing[0]} does not answer after the corruption of a file, and no other member has its data"
+            self._fail(violation(note, *self._recorder.operations[-1:]), ServiceNotReadyError)
         self._settings = self._settings._replace(members=members)
         moving = [client for client in self._clients if client.member in refusing]
         for client in moving:
