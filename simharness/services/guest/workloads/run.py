@@ -37,6 +37,7 @@ from simharness.services.guest.rejections import NothingToJudge, raise_first, re
 from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.client_class import IS_LEADER, WHERE, ClientClass
 from simharness.services.guest.workloads.connection import Connection, NoResultError
+from simharness.services.guest.workloads.final_reads import ReadOutcome, read_finally
 from simharness.services.guest.workloads.leader_claims import LeaderClaims
 from simharness.services.guest.workloads.recording_client import Recorder, RecordingClient
 from simharness.services.guest.workloads.settings import WorkloadSettings
@@ -302,36 +303,15 @@ class WorkloadRun:
                 self._fail_to_recover(client.member, f"does not answer the final reads ({outcome})")
         return [client.member for client, is_up_to_date in outcomes.items() if not is_up_to_date]
 
-    def _read_with(self, clients: Sequence[RecordingClient]) -> dict[RecordingClient, bool | NoResultError]:
-        """Let clients make their final reads at the same time, and return the outcome of each one's last attempt."""
-        outcomes: dict[RecordingClient, bool | NoResultError] = dict.fromkeys(clients, False)
+    def _read_with(self, clients: Sequence[RecordingClient]) -> dict[RecordingClient, ReadOutcome]:
+        """Let clients make their final reads at the same time, and return the outcome of each."""
+        outcomes: dict[RecordingClient, ReadOutcome] = dict.fromkeys(clients, False)
 
         def read(client: RecordingClient) -> None:
             connection = client._connection  # noqa: SLF001  # no API for users
-            deadline = time.monotonic() + self._settings.recovery_seconds
-            pauses = growing_pauses(self._settings.recovery_seconds)
-            pause = next(pauses, 0)
-            while True:
-                timeouts = connection.timeouts
-                try:
-                    outcomes[client] = self._finish(client)
-                except NoResultError as error:
-                    outcomes[client] = error
-                if outcomes[client] is True:
-                    return
-                sleep(pause)
-                # Reading all that a long example has written may just take longer. But a long attempt may also
-                # have missed the recovery, so an ordinary attempt follows it, even at the deadline.
-                was_long = connection.timeout_seconds > self._timeout_seconds
-                factor = 2 if connection.timeouts > timeouts else 1
-                longer_seconds = min(factor * connection.timeout_seconds, deadline - time.monotonic())
-                connection.timeout_seconds = max(self._timeout_seconds, longer_seconds)
-                pause = next(pauses, 0)
-                if not (pause or was_long):
-                    return
+            outcomes[client] = read_finally(partial(self._finish, client), connection, self._settings.recovery_seconds)
 
         self._join([self._start(read, client) for client in clients])
-        self._set_timeouts(self._timeout_seconds)
         return outcomes
 
     def _leave_corrupted_members(self, silent: Sequence[RecordingClient]) -> list[RecordingClient]:
