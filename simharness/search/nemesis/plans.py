@@ -27,7 +27,7 @@ from enum import Enum, auto
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
-from simharness.search.draws._hypothesis import Draws
+from simharness.search.draws._hypothesis import Draws, draw_seeded
 from simharness.search.draws.numbers import POOL, seeds
 from simharness.search.faults.allowed import Faults, Ints
 from simharness.search.faults.state import FaultState
@@ -314,11 +314,17 @@ def _draw_background(draws: Draws, window: Window) -> tuple[Step, ...]:
     return tuple(steps)
 
 
-def kinds_of_turn(kinds: Sequence[str], turn: int) -> tuple[str, ...]:
-    """Deal the kinds to successive plans, so that each gets a likely kind. After `turns_per_round`, this starts again."""
-    likeliest_first = sorted(kinds, key=lambda kind: -fault_class(kind).plan_weight)
+def kinds_of_turn(kinds: Sequence[str], turn: int, seed: int, *, by_weight: bool) -> tuple[str, ...]:
+    """Deal the kinds to successive plans. With `by_weight`, the likeliest are dealt first, so that each plan gets one.
+
+    Each round of each search shuffles anew. Otherwise short searches would all leave out the same kinds.
+    """
     turns = turns_per_round(kinds)
-    return tuple(likeliest_first[turn % turns :: turns])
+    deck = draw_seeded(lambda draws: draws.shuffled(kinds), f"{seed} round {turn // turns}")
+    assert deck is not None
+    if by_weight:
+        deck.sort(key=lambda kind: -fault_class(kind).plan_weight)
+    return tuple(deck[turn % turns :: turns])
 
 
 def turns_per_round(kinds: Sequence[str]) -> int:

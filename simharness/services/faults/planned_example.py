@@ -87,6 +87,8 @@ class PlanChoices(NamedTuple):
     """If the test has a workload: how long a new leader takes to serve."""
     long_outage_ms: int = 0
     """The duration of an outage in the background, or 0 for none."""
+    search_seed: int = 0
+    """Decides which kinds share a turn."""
 
 
 class PlannedExample(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -248,7 +248,8 @@ class BaselinePlanner(Planner):
 
     def _next_plan(self, baseline: PlannedExample, share: _Share) -> PlannedExample:
         outline = self._listed.findings.outline
-        planned = replace(baseline, has_random_faults=True, outline=outline, choices=PlanChoices(self._plan_count))
+        choices = PlanChoices(self._plan_count, search_seed=self._seed)
+        planned = replace(baseline, has_random_faults=True, outline=outline, choices=choices)
         self._plan_count += 1
         if self._workload is None:
             return planned

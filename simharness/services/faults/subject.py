@@ -155,7 +155,10 @@ class ServiceSubject:
         self._corrupted.limit = block.get("max_corrupted")
         turn = self._choices.turn
         failover_ms = self._choices.failover_ms if "workload" in block else 0
-        has_turn = turn is not None and (failover_ms or turn < turns_per_round(kinds))
+        has_listed_faults = not (self._outline.cluster or failover_ms)
+        due_kinds: tuple[str, ...] = ()
+        if turn is not None and (failover_ms or turn < turns_per_round(kinds)):
+            due_kinds = kinds_of_turn(kinds, turn, self._choices.search_seed, by_weight=not has_listed_faults)
         work_ns = self._outline.work_ns_of(self._block_count - 1)
         self.window = Window(
             allowed=replace(faults_of_block(block, failover_ms), kinds=kinds),
@@ -165,8 +168,8 @@ class ServiceSubject:
             work_ns=work_ns,
             last_ns=record.virtual_time_ns + work_ns + _DELAYED_WORK_NS,
             max_steps=_MIN_STEPS + work_ns // _WORK_PER_STEP_NS,
-            has_listed_faults=not (self._outline.cluster or failover_ms),
-            due_kinds=kinds_of_turn(kinds, turn or 0) if has_turn else (),
+            has_listed_faults=has_listed_faults,
+            due_kinds=due_kinds,
             corrupted=self._corrupted,
             power_groups={peer: group for peer, group in self._groups.items() if peer in peers_with_power_loss(base)},
         )

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from simharness.processes.outages import MAX_SHORT_NS
 from simharness.services.faults.block_options import longest_ns
-from simharness.services.faults.planned_example import Findings, Isolation, PlanChoices, PlannedExample
+from simharness.services.faults.planned_example import Findings, Isolation, PlannedExample
 from simharness.services.shared.service_table import WorkloadPace, round_ns_for
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
@@ -101,7 +101,7 @@ class WorkloadPlans:
                 planned = replace(planned, draw_seed=self._baseline.draw_seed, is_simplest=self._baseline.is_simplest)
         return replace(
             planned,
-            choices=PlanChoices(turn, failover_ms, long_outage_ns // NS_PER_MS),
+            choices=planned.choices._replace(failover_ms=failover_ms, long_outage_ms=long_outage_ns // NS_PER_MS),
             pace=replace(pace, work_ns=0 if self._workload.work_ns else work_ns),
         )
 

@@ -92,11 +92,17 @@ def test_old_starts_are_equal_until_their_faults_and_long_outages_come_late():
     assert all(index > 10 and planned.pace.work_ns > planned.choices.long_outage_ms * 10**6 for index, planned in long)
 
 
-@given(st.lists(st.sampled_from(DEFAULT_FAULTS), min_size=1, unique=True), st.integers(0, 50))
-def test_successive_turns_have_each_kind_once(kinds, first):
-    turns = [kinds_of_turn(kinds, first + turn) for turn in range(turns_per_round(kinds))]
+@given(st.lists(st.sampled_from(DEFAULT_FAULTS), min_size=1, unique=True), st.integers(0, 50), st.booleans())
+def test_the_turns_of_a_round_have_each_kind_once(kinds, number, by_weight):
+    count = turns_per_round(kinds)
+    turns = [kinds_of_turn(kinds, number * count + turn, 1, by_weight=by_weight) for turn in range(count)]
     assert sorted(kind for due in turns for kind in due) == sorted(kinds)
     assert max(map(len, turns)) <= 3
+
+
+def test_short_searches_do_not_all_leave_out_the_same_kinds():
+    firsts = [kinds_of_turn(DEFAULT_FAULTS, 0, seed, by_weight=False) for seed in range(30)]
+    assert {kind for kinds in firsts for kind in kinds} == set(DEFAULT_FAULTS)
 
 
 @given(st.integers(1, 7), st.lists(st.integers(0, 6)))
@@ -151,7 +157,7 @@ def test_dense_plans_pass_correct_code_and_replay_from_their_files(count):
         assert time_of(run, "FaultsEnded") - time_of(run, "WorkloadEnded") < 15 * S
         kinds |= {fault.kind for fault in faults_of(finished)}
         changes += len(finished.effects.leaders) - 1
-    assert kinds >= {kind for turn in range(count) for kind in kinds_of_turn(DEFAULT_FAULTS, turn)}
+    assert kinds >= {kind for turn in range(count) for kind in kinds_of_turn(DEFAULT_FAULTS, turn, 0, by_weight=True)}
     assert changes >= 2 * count
 
 
