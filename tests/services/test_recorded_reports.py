@@ -1,11 +1,14 @@
 """A report comes from the recorded replies of the run that has failed."""
 
+from functools import partial
+from itertools import count
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
 from simharness.processes.executable.cold_run import ColdRun
+from simharness.processes.executable.kind import ExecutableHost
 from simharness.processes.tracer.shared.protocol import Boot
 from simharness.report.artefacts import path_of, write_failure
 from simharness.search import session_options
@@ -87,3 +90,20 @@ def test_a_run_is_real_if_its_recording_does_not_fit(starts, monkeypatch: pytest
         assert is_real("echo b")
     monkeypatch.setattr("simharness.processes.executable.recorded_run._MAX_BYTES", 0)
     assert [is_real("echo c"), is_real("echo c")] == [True, True]
+
+
+def test_ctrl_c_during_a_replay_is_not_taken_for_a_wrong_recording(starts, monkeypatch):
+    recording = Recording()
+    run = partial(simulate, scenario_of({"a": shell("sleep 1; sleep 99"), "b": shell("sleep 99")}))
+    from_recording(recording, run)
+    starts.clear()
+    replies = count()
+
+    def after_reply(_self, _reply):
+        if next(replies) == 2:
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(ExecutableHost, "_store_coverage", after_reply)
+    with pytest.raises(KeyboardInterrupt):
+        from_recording(recording, run)
+    assert not starts

@@ -56,7 +56,7 @@ from simharness.simulator.scenario.faults.peers import (
 from simharness.simulator.scenario.mutations import Mutation, PeerMutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
 from simharness.simulator.scenario.triggers import Triggered
-from simharness.support.errors import EngineAbort, SimharnessError
+from simharness.support.errors import EngineAbort, OutsideError, SimharnessError
 from simharness.support.interrupts import is_interrupt
 from simharness.support.process_state import rare_collections, side_effects_limited
 
@@ -314,7 +314,7 @@ class Engine(FaultRuntime):
         try:
             self._run_and_record_abort(before_ns)
         except BaseException:
-            with suppress(EngineAbort):  # the first error is the one to report
+            with suppress(EngineAbort, OutsideError):  # the first error is the one to report
                 self.close()
             raise
 
