@@ -62,6 +62,10 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """The faults or trials that only earlier searches have tried."""
     never_tried: int = 0
     """The known faults or trials that this search has not reached, and that no earlier search has tried."""
+    workload_plans: int = 0
+    old_starts: int = 0
+    failover_ms: int = 0
+    """These three are as in `FaultList`."""
 
     def lines(self, option: str = "--sim-all-faults") -> list[str]:
         """Return the summary. `option` is the command-line option to suggest for trying more faults."""
@@ -71,7 +75,19 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
             if self.never_tried:
                 earlier += f" That leaves {self.never_tried} for the next searches."
             details.insert(0, earlier)
+        if self.workload_plans:
+            details.insert(0, self._describe_plans())
         return [headline, *details]
+
+    def _describe_plans(self) -> str:
+        text = (
+            f"The workload ran {counted(self.workload_plans, 'plan')}, {self.old_starts or 'none'} after an old start."
+        )
+        return (
+            f"{text} A failover took about {self.failover_ms} ms."
+            if self.failover_ms
+            else f"{text} No failover was measured."
+        )
 
     def _fault_lines(self, option: str) -> list[str]:
         examples = counted(self.examples, "example")
@@ -158,6 +174,9 @@ def fault_coverage(fault_list: FaultList) -> FaultCoverage:
         consistency=trials.coverage() if (trials := trials_of(fault_list)) else None,
         tried_earlier=fault_list.history.count_tried_only_earlier(fault_list.log),
         never_tried=fault_list.history.count_never_tried(fault_list.log),
+        workload_plans=fault_list.workload_plans,
+        old_starts=fault_list.old_starts,
+        failover_ms=fault_list.failover_ms,
     )
 
 

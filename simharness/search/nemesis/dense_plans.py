@@ -35,7 +35,7 @@ from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.network import Cut
 from simharness.support.units import NS_PER_MS
 
-_OUTAGES: Final = (Cut, *HALTS)
+OUTAGES: Final = (Cut, *HALTS)
 _SERIES_LENGTH: Final = 6
 """How many incidents of a dense plan share their kinds."""
 _HAS_FAILOVER: Final = (False, True, True)
@@ -55,7 +55,8 @@ def draw_dense_plan(draws: Draws, window: Window) -> Plan:
     due_kinds = [kind for kind in window.due_kinds if kind in main_kinds]
     noise_kinds = [kind for kind in window.due_kinds if kind not in main_kinds]
 
-    incidents: list[Incident] = []
+    # All faults of a single server hit the same peer, where a restart would crowd out the due kinds.
+    incidents = [draw_incident(draws, [kind], window) for kind in due_kinds if window.has_one_server]
     # An incident seldom takes less than half a failover, so these fill the window.
     while len(incidents) * window.failover_ms * NS_PER_MS < 2 * window.work_ns:
         kinds = [*dict.fromkeys((*due_kinds, *draw_kinds(draws, main_kinds, window)))][:MAX_KINDS]
@@ -86,7 +87,7 @@ def _draw_noise(draws: Draws, kind: str, window: Window) -> Incident:
 def _draw_failover(draws: Draws, kinds: Sequence[str], sequel: Incident, window: Window) -> list[Incident]:
     """Return an outage of the leader that outlasts a failover, and then `sequel`, which lets that failover end."""
     # Few peers may be corrupted. If that began most plans, it would always be the first leader.
-    outage_kinds = [kind for kind in kinds if issubclass(fault_class(kind), _OUTAGES) and kind != DiskCorruption.kind]
+    outage_kinds = [kind for kind in kinds if issubclass(fault_class(kind), OUTAGES) and kind != DiskCorruption.kind]
     if not outage_kinds or window.has_one_server:
         return [sequel]
     outage = draw_incident(draws, [draws.pick(outage_kinds)], window)
@@ -99,7 +100,7 @@ def _draw_failover(draws: Draws, kinds: Sequence[str], sequel: Incident, window:
 
 
 def _is_noise(kind: str) -> bool:
-    return fault_class(kind).plan_weight == 1 and not issubclass(fault_class(kind), _OUTAGES)
+    return fault_class(kind).plan_weight == 1 and not issubclass(fault_class(kind), OUTAGES)
 
 
 def _draw_mild_background(draws: Draws, window: Window) -> Iterator[Step]:
@@ -112,7 +113,7 @@ def _draw_mild_background(draws: Draws, window: Window) -> Iterator[Step]:
 
 
 def _draw_long_outage(draws: Draws, window: Window) -> tuple[Step, ...]:
-    kinds = [kind for kind in window.fault_kinds if issubclass(fault_class(kind), _OUTAGES)]
+    kinds = [kind for kind in window.fault_kinds if issubclass(fault_class(kind), OUTAGES)]
     if not (window.long_outage_ms and kinds) or window.allowed.events:
         return ()
     role = draws.pick((Role.LEADER, Role.FOLLOWER, Role.MINORITY))

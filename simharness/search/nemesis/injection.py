@@ -27,7 +27,7 @@ class StepInjector:
         self._window = window
         self._run = run
         self._subject = subject
-        self._powerless = Minority(window.power_groups if plan.keeps_power_of_majority else {})
+        self._powerless = Minority(window.services_with_power_loss if plan.keeps_power_of_majority else {})
         self.steps_taken = 0
         """The steps of incidents that were not left out."""
         self.over_ns = 0
@@ -124,6 +124,8 @@ class StepInjector:
         """Inject a fault with its repairs, unless the plan has stopped its peer."""
         if isinstance(fault, DiskCorruption):
             fault = replace(fault, peer=self._window.corrupted.redirect(fault.peer))
+            if fault.peer not in self._window.state.exposed:
+                return  # an earlier window has used up the limit
         peer = fault.peers_hit()[0] if isinstance(fault, PeerMutation | Restart) else None
         running = self._running_peers(fault.at_ns)
         if peer is not None and peer not in running:

@@ -158,8 +158,8 @@ class Window(NamedTuple):
     """Whether the window is dense, and its clients talk to a single server."""
     corrupted: Minority = Minority({})
     """Limits the peers whose files are corrupted. The windows of a run share it, because the damage stays."""
-    power_groups: Mapping[str, str] = MappingProxyType({})
-    """As in `Minority`, for the peers that lose unsynced data in a restart."""
+    services_with_power_loss: Mapping[str, str] = MappingProxyType({})
+    """The service of each peer that loses unsynced data in a restart."""
 
     @property
     def fault_kinds(self) -> list[str]:
@@ -214,7 +214,7 @@ def draw_plan(draws: Draws, window: Window) -> Plan:
 
 def draw_power_limit(draws: Draws, window: Window) -> bool:
     """Draw `Plan.keeps_power_of_majority`."""
-    return len(window.power_groups) > 1 and draws.pick((False, True))
+    return len(window.services_with_power_loss) > 1 and draws.pick((False, True))
 
 
 def _draw_due_incidents(draws: Draws, window: Window) -> list[Incident]:
@@ -286,6 +286,8 @@ def _cues_of(window: Window) -> Sequence[Cue]:
 
 def _draw_role(draws: Draws, cue: Cue, kind: str, previous: Step | None) -> Role:
     """Draw the target of a step. `previous` is the step before it in its incident."""
+    if kind == DiskCorruption.kind and draws.pick((False, True)):
+        return Role.FOLLOWER  # the first hit may use up the limit, and the other roles mostly name the leader
     role = draws.pick(_ROLES)
     if previous is None:
         if cue is Cue.TIME:

@@ -66,15 +66,6 @@ def _commands_without_names(scenario: Scenario) -> dict[str, str]:
     }
 
 
-def replica_groups(scenario: Scenario, cluster: Sequence[str] = ()) -> dict[str, str]:
-    """Return for each replica which data it holds a copy of: that of its service, or of the cluster's single services."""
-    test = table_of(scenario)
-    return {
-        peer: "" if peer in cluster and test.services[service].replicas == 1 else service
-        for peer, service in test.service_by_peer().items()
-    }
-
-
 def isolations(cluster: Sequence[str], blocks: Sequence[Mapping[str, Any]]) -> Iterator[Isolation]:
     """Yield, for each block, the isolation of each member. With five or more, also yield minorities that are split off."""
     for index, block in enumerate(blocks):

@@ -10,7 +10,7 @@ Blocks are ordinary Python code, so the scenario does not describe them. We read
 
 - `faults` and `peers`: the allowed fault kinds, and the service peers that they may hit;
 - `outage_ns`: the longest allowed pause or outage;
-- `max_corrupted`: how many replicas of a service may be corrupted, if not a minority;
+- `max_corrupted`: how many peers may be corrupted, if not a minority of one service;
 - `own_faults`: the kinds that may hit the test function itself;
 - `is_alone`: whether the test function is the only target.
 

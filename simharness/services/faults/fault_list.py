@@ -76,6 +76,11 @@ class FaultList:
     """The number of faults tried outside this list: in other baselines, or during recovery from a fault."""
     examples: int = 0
     examples_with_effect: int = 0
+    workload_plans: int = 0
+    old_starts: int = 0
+    """How many of those plans came after minutes of work."""
+    failover_ms: int = 0
+    """The failover that the examples of a workload have shown, or 0 for none."""
     has_block: bool = False
     """Whether an example has entered a `world.faults` block."""
     shared_starts: set[str] = field(default_factory=set)

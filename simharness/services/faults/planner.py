@@ -25,6 +25,7 @@ from simharness.services.faults.fault_queue import FaultQueue, QueuedFault
 from simharness.services.faults.history import History, PastEntry
 from simharness.services.faults.planned_example import Findings, PlanChoices, PlannedExample
 from simharness.services.faults.workload_plans import WorkloadPlans
+from simharness.support.units import NS_PER_MS
 
 MAX_LAG: Final = 32
 """The lag is the number of examples that are planned but have no result yet.
@@ -293,10 +294,11 @@ class BaselinePlanner(Planner):
             fault_list.log.turns[queued.key] = findings.has_effect and not findings.is_rejected
         if self._workload is not None:
             self._workload.learn(findings)
+            fault_list.failover_ms = self._workload.failover_ns // NS_PER_MS
         if findings.is_rejected:
             return
 
-        self._note_outages(findings)
+        self._note_for_summary(planned, findings)
         if planned.is_baseline:
             if self._should_replace_list(findings):
                 self._replace_list(planned, findings)
@@ -310,8 +312,11 @@ class BaselinePlanner(Planner):
             if findings.has_returned:
                 self._other_queues[_Share.RECOVERY].add(planned, findings, self._listed.sites)
 
-    def _note_outages(self, findings: Findings) -> None:
+    def _note_for_summary(self, planned: PlannedExample, findings: Findings) -> None:
         fault_list = self.fault_list
+        if planned.has_random_faults and planned.pace:
+            fault_list.workload_plans += 1
+            fault_list.old_starts += bool(planned.pace.age_ns)
         fault_list.longest_outage_ns = max(fault_list.longest_outage_ns, findings.longest_outage_ns)
         for service, has_lost in findings.has_lost_power.items():
             fault_list.has_lost_power[service] = has_lost or fault_list.has_lost_power.get(service, False)

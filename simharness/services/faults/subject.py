@@ -44,12 +44,11 @@ from simharness.search.nemesis.minority import Minority
 from simharness.search.nemesis.plans import Cue, Window, kinds_of_turn, turns_per_round
 from simharness.search.nemesis.subject import MessageCounts, Moment
 from simharness.services.faults.block_options import faults_of_block, longest_ns
-from simharness.services.faults.clusters import replica_groups
 from simharness.services.faults.failovers import Writes
 from simharness.services.faults.planned_example import Outline, PlanChoices
 from simharness.services.faults.variant_faults import IN_FLIGHT_NS, peers_with_power_loss, with_grace
 from simharness.services.shared.service_fault import ServiceFault
-from simharness.services.shared.service_table import pace_of
+from simharness.services.shared.service_table import pace_of, table_of
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.fault_classes import fault_class
@@ -82,8 +81,8 @@ class ServiceSubject:
         self._host_kinds = host_kinds
         self._outline = outline
         self._choices = choices
-        self._groups = replica_groups(run.base, outline.cluster)
-        self._corrupted = Minority(self._groups)
+        self._services = table_of(run.base).service_by_peer()
+        self._corrupted = Minority(self._services)
         self._writes = Writes()
         self.served_ns = 0
         self._deliveries = run.delays.deliveries
@@ -171,7 +170,9 @@ class ServiceSubject:
             has_listed_faults=has_listed_faults,
             due_kinds=due_kinds,
             corrupted=self._corrupted,
-            power_groups={peer: group for peer, group in self._groups.items() if peer in peers_with_power_loss(base)},
+            services_with_power_loss={
+                peer: name for peer, name in self._services.items() if peer in peers_with_power_loss(base)
+            },
         )
         if failover_ms:
             self.window = self._as_dense(self.window)

@@ -7,14 +7,17 @@ Some examples have an *old start*: the clients work for minutes before the fault
 has snapshots, compactions and periodic syncs behind it. Such examples share their seed, and so one snapshot.
 """
 
-from typing import Final
+from collections.abc import Mapping
+from typing import Any, Final
 
 from msgspec.structs import replace
 
 from simharness.processes.outages import MAX_SHORT_NS
+from simharness.search.nemesis.dense_plans import OUTAGES
 from simharness.services.faults.block_options import longest_ns
 from simharness.services.faults.planned_example import Findings, Isolation, PlannedExample
-from simharness.services.shared.service_table import WorkloadPace, round_ns_for
+from simharness.services.shared.service_table import USUAL_TIMEOUT_SECONDS, WorkloadPace, round_ns_for
+from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.support.units import NS_PER_MS, NS_PER_S
 
 _USUAL_FAILOVER_NS: Final = 2 * NS_PER_S
@@ -48,6 +51,7 @@ class WorkloadPlans:
         self._outline = findings.outline
         self._workload = findings.outline.workload
         self._limit_ns = max(longest_ns(block, "duration_ms") for block in findings.blocks)
+        self._has_timeouts = all(map(_causes_timeouts, findings.blocks))
         self._failovers_ns: list[int] = []
         self._probes = self._possible_probes(findings)
         self._old_starts: dict[int, WorkloadPace] = {}
@@ -77,12 +81,16 @@ class WorkloadPlans:
         """Take the failovers of an example."""
         self._failovers_ns += findings.failovers_ns
 
+    @property
+    def failover_ns(self) -> int:
+        """The lower median of the failovers so far, or 0 if there was none."""
+        return sorted(self._failovers_ns)[(len(self._failovers_ns) - 1) // 2] if self._failovers_ns else 0
+
     def next_plan(self, planned: PlannedExample, *, is_old: bool, has_long_outage: bool) -> PlannedExample:
         """Complete an example that has a plan and its turn."""
         turn = planned.choices.turn or 0
         usual_ns = _USUAL_FAILOVER_NS if self._outline.cluster else 0
-        known_ns = sorted(self._failovers_ns) or [usual_ns]
-        failover_ns = max(_MIN_FAILOVER_NS, known_ns[(len(known_ns) - 1) // 2])  # the lower median
+        failover_ns = max(_MIN_FAILOVER_NS, self.failover_ns or usual_ns)
         failover_ms = failover_ns // NS_PER_MS
         long_outage_ns = self._next_long_outage_ns() if has_long_outage else 0
         seconds = _WORK_SECONDS[min(turn, len(_WORK_SECONDS) - 1)]
@@ -115,4 +123,14 @@ class WorkloadPlans:
 
     def _short_timeout_ns(self, failover_ns: int) -> int:
         """Return a timeout that frees the clients during a failover, but that the calls of a healthy system keep."""
+        if not self._has_timeouts:
+            return 0  # the test may rely on the reply to each call
         return max(_MIN_TIMEOUT_NS, failover_ns // 2, 2 * self._workload.slowest_call_ns) // NS_PER_MS * NS_PER_MS
+
+
+def _causes_timeouts(block: Mapping[str, Any]) -> bool:
+    """Tell whether a block allows outages that outlast the usual timeout of a call, or has no workload."""
+    has_outages = any(issubclass(fault_class(kind), OUTAGES) for kind in block["faults"])
+    return "workload" not in block or (
+        has_outages and longest_ns(block, "duration_ms") > USUAL_TIMEOUT_SECONDS * NS_PER_S
+    )

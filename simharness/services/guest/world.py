@@ -372,8 +372,8 @@ class World:
             outage_seconds: The limit on all durations. It defaults to 70, or to the longest `duration_ms`. Make it
                 exceed your longest lease. Beyond the first ten seconds, faults and an equal recovery time do not count
                 towards `retry`, `eventually` or any other limit.
-            max_corrupted: How many replicas of a service `DiskCorruption` may hit in one example. It defaults to the
-                largest minority, and to one of one or two replicas.
+            max_corrupted: How many peers `DiskCorruption` may hit in one example. By default, it hits a minority of one
+                service's replicas, or one of one or two.
             numbers: The ranges that `sim.faults` takes, such as `duration_ms`. By default, durations are spread on a log
                 scale from 50 ms to the limit. In a cluster or a workload, they follow the time that a failover takes.
 

@@ -127,6 +127,8 @@ class ConsistencyTrial(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=
         return len(self.requests) > 1
 
 
+USUAL_TIMEOUT_SECONDS: Final = 5
+"""The default limit for one call of a workload."""
 _MIN_ROUND_MS: Final = 500
 _MAX_ROUNDS: Final = 60
 

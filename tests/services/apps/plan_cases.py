@@ -1,6 +1,7 @@
 """Workloads for the plans of the nemesis. `tests/services/workloads/test_plans.py` runs them."""
 
 import time
+from contextlib import contextmanager
 
 import simharness as sim
 from tests.services.apps import toy_store
@@ -57,6 +58,47 @@ def loses_power(world):
 def has_its_only_member_corrupted(world):
     faults = world.faults(sim.fault.DiskCorruption, services=["db-1"])
     world.check_workload(Adds(), Client, members=["db-1"], faults=faults, recovery_seconds=3)
+
+
+def check_wrong_member(world, read_wrongly):
+    """The client keeps the set itself. After its corruption, db-1 answers with `read_wrongly`."""
+    values = []
+
+    class Reader:
+        def __init__(self, member):
+            self.member = member
+
+        def add(self, value):
+            values.append(value)
+
+        def read_all(self):
+            return read_wrongly() if self.member == "db-1" and world.events("FileCorrupted") else list(values)
+
+    @contextmanager
+    def corruption():
+        Client("db-1").add(1)
+        yield
+        world.inject(sim.fault.DiskCorruption(peer="db-1", duration_ns=sim.NS_PER_S))
+        time.sleep(2)
+
+    world.check_workload(sim.workloads.Set(), Reader, faults=corruption(), seconds=1, recovery_seconds=20)
+
+
+@sim.test(cluster(1, restart="no"))
+def lacks_data_and_reads_slowly(world):
+    check_wrong_member(world, lambda: time.sleep(6) or [])
+
+
+@sim.test(cluster(1, restart="no"))
+def lacks_data_and_then_refuses(world):
+    answers = [[]]
+
+    def read():
+        if not answers:
+            raise ConnectionRefusedError
+        return answers.pop()
+
+    check_wrong_member(world, read)
 
 
 class Slow(sim.fault.ServiceFault, frozen=True):

@@ -12,6 +12,7 @@ from simharness.search import session_options
 from simharness.search.nemesis.minority import Minority
 from simharness.search.nemesis.plans import kinds_of_turn, turns_per_round
 from simharness.search.options import Options
+from simharness.services.fault_coverage import fault_coverage
 from simharness.services.faults.fault_blocks import forbidden_faults
 from simharness.services.faults.planned_example import Findings, Isolation, Outline, PlanChoices, WorkloadOutline
 from simharness.services.shared.service_table import WorkloadPace
@@ -35,7 +36,7 @@ def _session_without_files():
         yield
 
 
-def planned_examples(count, *, failover_ns=3 * S, cluster=MEMBERS, seconds=0, **options):
+def search(count, *, failover_ns=3 * S, cluster=MEMBERS, seconds=0, block=(), **options):
     """Plan for a made-up system, whose failover shows in each isolation that is long enough."""
     isolations = [Isolation((member,), MEMBERS, 0, 10 * S) for member in cluster]
     outline = Outline(cluster, (4 * S,), WorkloadOutline(seconds * S, leader="db-2" if cluster else None))
@@ -46,11 +47,27 @@ def planned_examples(count, *, failover_ns=3 * S, cluster=MEMBERS, seconds=0, **
             has_returned=True,
             outline=outline,
             isolations=isolations,
-            blocks=[{"outage_ns": 70 * S}],
+            blocks=[{"outage_ns": 70 * S, "faults": DEFAULT_FAULTS, "workload": 0, **dict(block)}],
             failovers_ns=[failover_ns] if is_seen else [],
         )
 
-    return plan(run, count, **options)[1]
+    return plan(run, count, **options)
+
+
+def planned_examples(count, **options):
+    return search(count, **options)[1]
+
+
+@pytest.mark.parametrize(
+    ("cluster", "line"),
+    [
+        (MEMBERS, "The workload ran 11 plans, 2 after an old start. A failover took about 3000 ms."),
+        ((), "The workload ran 13 plans, 2 after an old start. No failover was measured."),
+    ],
+)
+def test_the_summary_has_the_plans_and_the_failover(cluster, line):
+    fault_list, _ = search(14, cluster=cluster, shares_starts=True)
+    assert line in fault_coverage(fault_list).lines()
 
 
 @pytest.mark.parametrize(
@@ -79,6 +96,14 @@ def test_a_search_for_all_faults_takes_the_list_first():
 
 def test_the_seconds_of_the_test_stay():
     assert {planned.pace.work_ns for planned in planned_examples(20, seconds=7) if planned.pace} == {0}
+
+
+@pytest.mark.parametrize(
+    ("block", "is_shortened"), [({}, True), ({"outage_ns": 5 * S}, False), ({"faults": ["latency_spike"]}, False)]
+)
+def test_calls_time_out_early_only_if_the_faults_make_them_time_out_anyway(block, is_shortened):
+    examples = planned_examples(20, block=block)
+    assert any(planned.pace.timeout_ns for planned in examples if planned.pace) == is_shortened
 
 
 def test_old_starts_are_equal_until_their_faults_and_long_outages_come_late():
@@ -111,7 +136,13 @@ def test_a_minority_is_never_exceeded(size, numbers):
     asked = [str(number % size) for number in numbers]
     hit = {minority.redirect(peer) for peer in asked}
     assert len(hit) == min(len(set(asked)), max(1, (size - 1) // 2))
-    assert minority.redirect("api") == "api"
+    assert minority.redirect("api") in (hit or {"api"})  # it may hold another copy
+
+
+@given(st.integers(1, 4), st.lists(st.sampled_from("abcde")))
+def test_a_limit_counts_the_peers_of_all_services(limit, asked):
+    minority = Minority({peer: peer for peer in "abcde"}, limit)
+    assert len({minority.redirect(peer) for peer in asked}) == min(len(set(asked)), limit)
 
 
 def dense_plans(test, pace=WorkloadPace(work_ns=12 * S, timeout_ns=S), long_outage_ms=0):  # noqa: B008  # it is frozen
@@ -198,6 +229,19 @@ def test_a_workload_fails_if_corruption_silences_its_only_member():
     plans = islice(dense_plans(cases.has_its_only_member_corrupted), 8)
     failures = next(filter(None, (finished.run.trace.of_kind("WorkloadFailed") for finished in plans)))
     assert "db-1 does not answer after the corruption of a file" in failures[0].event["note"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("test", "note"),
+    [
+        (cases.lacks_data_and_reads_slowly, "an acknowledged write is lost at db-1"),
+        (cases.lacks_data_and_then_refuses, "db-1 does not answer the final reads"),
+    ],
+)
+def test_a_corrupted_member_is_not_excused_once_it_has_answered_with_missing_data(test, note):
+    (failure,) = job_of(test)(KINDS).run.trace.of_kind("WorkloadFailed")
+    assert note in failure.event["note"]
 
 
 @pytest.mark.slow

@@ -2,41 +2,49 @@
 
 import time
 from collections.abc import Callable
+from typing import NamedTuple
 
 from simharness.processes.guest.unmocked import sleep
 from simharness.services.guest.attempts import growing_pauses
 from simharness.services.guest.workloads.connection import Connection, NoResultError
 
-ReadOutcome = bool | NoResultError
-"""Whether the member is up to date, or why it has given no answer."""
+
+class FinalReads(NamedTuple):
+    """The outcome of one client's attempts."""
+
+    is_up_to_date: bool = False
+    error: NoResultError | None = None
+    """Why the last attempt got no answer."""
+    has_answered: bool = False
+    """Whether any attempt got one."""
 
 
-def read_finally(finish: Callable[[], bool], connection: Connection, recovery_seconds: float) -> ReadOutcome:
-    """Return the outcome of the last attempt. `finish` makes one, through `connection`.
+def read_finally(finish: Callable[[], bool], connection: Connection, recovery_seconds: float) -> FinalReads:
+    """Make attempts until one is up to date, or the time is over. `finish` makes one, through `connection`.
 
-    Reading all that a long example has written may just take longer, so an attempt after a timeout gets twice the time.
-    But a long attempt may also have missed the recovery, so an ordinary attempt follows it, even at the deadline.
+    Reading all that a long example has written may just take longer. So an attempt after a timeout gets twice the time,
+    and the time that has sufficed for an answer stays. But a longer attempt may also have missed the recovery, so an
+    ordinary attempt follows it, even at the deadline.
     """
-    usual_seconds = connection.timeout_seconds
+    ordinary_seconds = connection.timeout_seconds
     deadline = time.monotonic() + recovery_seconds
     pauses = growing_pauses(recovery_seconds)
     pause = next(pauses, 0)
-    outcome: ReadOutcome
+    reads = FinalReads()
     while True:
         timeouts = connection.timeouts
         try:
-            outcome = finish()
+            reads = FinalReads(is_up_to_date=finish(), has_answered=True)
+            ordinary_seconds = connection.timeout_seconds
         except NoResultError as error:
-            outcome = error
-        if outcome is True:
-            break
+            reads = reads._replace(error=error)
+        if reads.is_up_to_date:
+            return reads
         sleep(pause)
-        was_long = connection.timeout_seconds > usual_seconds
+        was_long = connection.timeout_seconds > ordinary_seconds
         factor = 2 if connection.timeouts > timeouts else 1
         longer_seconds = min(factor * connection.timeout_seconds, deadline - time.monotonic())
-        connection.timeout_seconds = max(usual_seconds, longer_seconds)
+        connection.timeout_seconds = max(ordinary_seconds, longer_seconds)
         pause = next(pauses, 0)
         if not (pause or was_long):
-            break
-    connection.timeout_seconds = usual_seconds
-    return outcome
+            return reads

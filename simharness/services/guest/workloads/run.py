@@ -37,12 +37,12 @@ from simharness.services.guest.rejections import NothingToJudge, raise_first, re
 from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.client_class import IS_LEADER, WHERE, ClientClass
 from simharness.services.guest.workloads.connection import Connection, NoResultError
-from simharness.services.guest.workloads.final_reads import ReadOutcome, read_finally
+from simharness.services.guest.workloads.final_reads import FinalReads, read_finally
 from simharness.services.guest.workloads.leader_claims import LeaderClaims
 from simharness.services.guest.workloads.recording_client import Recorder, RecordingClient
 from simharness.services.guest.workloads.settings import WorkloadSettings
 from simharness.services.guest.workloads.workload import Workload, violation
-from simharness.services.shared.service_table import round_ns_for
+from simharness.services.shared.service_table import USUAL_TIMEOUT_SECONDS, round_ns_for
 from simharness.services.shared.world_requests import AwaitEndOfWork, ExampleInputs, GetEvents
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import Operation
@@ -54,7 +54,6 @@ from simharness.support.units import NS_PER_S
 
 _DEFAULT_SECONDS: Final = 4
 """How long faults may begin, if neither the test nor the scenario says so."""
-_DEFAULT_TIMEOUT_SECONDS: Final = 5
 _AGEING_ROUND_NS: Final = 3 * NS_PER_S
 _TAIL_DIVISOR: Final = 20
 """Once no new fault begins, rounds get longer in proportion to the time, so that a long outage stays cheap."""
@@ -78,7 +77,7 @@ class WorkloadRun:
         self._client_class = client_class = ClientClass(client, workload.calls)
         self._settings = settings
         self._inputs = inputs
-        self._timeout_seconds = settings.timeout_seconds or _DEFAULT_TIMEOUT_SECONDS
+        self._timeout_seconds = settings.timeout_seconds or USUAL_TIMEOUT_SECONDS
         self._recorder = Recorder()
         self._errors: list[BaseException] = []
         """The errors of other threads that must end the test."""
@@ -295,23 +294,25 @@ class WorkloadRun:
     def _read_finally(self) -> list[str]:
         """Return the members that answer, but are not up to date. Raise if a member's last attempt got no answer."""
         outcomes = self._read_with(self._clients)
-        silent = [client for client, outcome in outcomes.items() if isinstance(outcome, NoResultError)]
-        if silent:
+        # A member that has answered with missing data has not refused to work.
+        stale = [client.member for client, reads in outcomes.items() if reads.has_answered and not reads.is_up_to_date]
+        if silent := [client for client, reads in outcomes.items() if reads.error and client.member not in stale]:
             outcomes |= self._read_with(self._leave_corrupted_members(silent))
-        for client, outcome in outcomes.items():
-            if isinstance(outcome, NoResultError):
-                self._fail_to_recover(client.member, f"does not answer the final reads ({outcome})")
-        return [client.member for client, is_up_to_date in outcomes.items() if not is_up_to_date]
+        for client, reads in outcomes.items():
+            if reads.error:
+                self._fail_to_recover(client.member, f"does not answer the final reads ({reads.error})")
+        return [client.member for client, reads in outcomes.items() if not reads.is_up_to_date]
 
-    def _read_with(self, clients: Sequence[RecordingClient]) -> dict[RecordingClient, ReadOutcome]:
+    def _read_with(self, clients: Sequence[RecordingClient]) -> dict[RecordingClient, FinalReads]:
         """Let clients make their final reads at the same time, and return the outcome of each."""
-        outcomes: dict[RecordingClient, ReadOutcome] = dict.fromkeys(clients, False)
+        outcomes = dict.fromkeys(clients, FinalReads())
 
         def read(client: RecordingClient) -> None:
             connection = client._connection  # noqa: SLF001  # no API for users
             outcomes[client] = read_finally(partial(self._finish, client), connection, self._settings.recovery_seconds)
 
         self._join([self._start(read, client) for client in clients])
+        self._set_timeouts(self._timeout_seconds)
         return outcomes
 
     def _leave_corrupted_members(self, silent: Sequence[RecordingClient]) -> list[RecordingClient]:
