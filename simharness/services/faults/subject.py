@@ -66,6 +66,8 @@ _DELAYED_WORK_NS: Final = 20 * NS_PER_S
 _WORK_PER_DENSE_STEP_NS: Final = 250 * NS_PER_MS
 _FAILOVERS_AFTER_OWN_WORK: Final = 4
 """How long faults may outlast the test's own `seconds`, which may be shorter than one failover."""
+_SOON_AFTER_REPLY_NS: Final = 20 * NS_PER_MS
+"""A dense plan that has rested goes on when a write succeeds. Its fault then depends on that reply, and not on the time."""
 _MAX_UNFINISHED: Final = 2
 """The user's own faults run one at a time, and take as long as they need. One may wait behind the one that runs."""
 _DELIVERIES_BEFORE_BLOCK: Final = 200
@@ -98,6 +100,8 @@ class ServiceSubject:
         self._visit_counts = Counter[Site]()
         """The visits so far. Like a trigger's `nth`, it counts across blocks."""
         self._message_counts = MessageCounts()
+        self._write_reply: tuple[int, After] | None = None
+        """The time and the trigger of the latest reply to a write."""
         self._unfinished: list[tuple[str, str]] = []
         """The kind and the peer of each injected `ServiceFault` whose `apply` has not ended."""
 
@@ -141,6 +145,7 @@ class ServiceSubject:
     def _begin_block(self, record: EventRecord) -> None:
         self._block = block = record.event
         self._block_count += 1
+        self._write_reply = None
         self.is_working = True
         self.window = None
         if not block["peers"]:
@@ -218,6 +223,7 @@ class ServiceSubject:
                 yield Moment(Cue.MESSAGE, visit.peer, visit.other_peer, None if self.is_working else trigger)
             return
         if site.type == "reply" and visit.effect.can_write:
+            self._write_reply = (self._run.now_ns - 1, trigger)
             yield Moment(Cue.REPLY, visit.peer, visit.other_peer, trigger)
         if not cluster and visit.effect is not RequestEffect.ROUTINE and self._message_counts.add(site):
             yield Moment(Cue.MESSAGE, visit.peer, visit.other_peer, trigger)
@@ -237,15 +243,21 @@ class ServiceSubject:
         return len(self._unfinished) >= _MAX_UNFINISHED and issubclass(fault_class(kind), ServiceFault)
 
     def inject(self, mutation: Mutation, trigger: After | None) -> None:
-        """Add a mutation that follows `trigger`, which has just occurred, or else the start of the block."""
-        assert self.window is not None
+        """Add a mutation that follows `trigger`, which has just occurred, or else an earlier event."""
         if isinstance(mutation, ServiceFault):
             self._unfinished.append((mutation.kind, mutation.peer))
-        event_ns = self._run.now_ns - 1
-        if trigger is None:
-            trigger = After(event=FAULTS_BEGAN, nth=self._block_count)
-            event_ns = self.window.start_ns
+        event_ns, trigger = (self._run.now_ns - 1, trigger) if trigger else self._earlier_event()
         # Round up, because whole microseconds read better in a file.
         delay_ns = (mutation.at_ns - event_ns + IN_FLIGHT_NS - 1) // IN_FLIGHT_NS * IN_FLIGHT_NS
         fault = with_grace(replace(mutation, at_ns=0), TEST_PEER, self._block, self._run.base)
         self._run.inject_after(Triggered(after=replace(trigger, delay_ns=delay_ns), mutation=fault))
+
+    def _earlier_event(self) -> tuple[int, After]:
+        """Return the time and the trigger of a recent reply to a write, or else of the start of the block."""
+        assert self.window is not None
+        if self._write_reply and self.window.failover_ms:
+            at_ns, trigger = self._write_reply
+            assert trigger.site is not None
+            if self._run.now_ns - at_ns < _SOON_AFTER_REPLY_NS and trigger.nth == self._run.visits(trigger.site):
+                return self._write_reply
+        return self.window.start_ns, After(event=FAULTS_BEGAN, nth=self._block_count)

@@ -1,7 +1,8 @@
 """Workloads for the plans of the nemesis. `tests/services/workloads/test_plans.py` runs them."""
 
 import time
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
 
 import simharness as sim
 from tests.services.apps import toy_store
@@ -127,6 +128,21 @@ class SlowReader(toy_store.Client):
 @sim.test(CORRECT)
 def reads_slowly(world):
     world.check_workload(sim.workloads.Set(), SlowReader)
+
+
+class Poster:
+    def __init__(self, member):
+        self.member = member
+
+    def add(self, value):
+        with closing(HTTPConnection(self.member)) as connection:
+            connection.request("POST", "/", b"%d" % value)
+            connection.getresponse()  # any status will do
+
+
+@sim.test(sim.system(web=sim.service("python -m http.server 80", ready=80)))
+def is_restarted(world):
+    world.check_workload(Adds(), Poster, faults=world.faults(sim.fault.Restart, down_ms=3_500))
 
 
 @sim.test(FORGETFUL)

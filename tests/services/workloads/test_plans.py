@@ -15,6 +15,7 @@ from simharness.search.options import Options
 from simharness.services.fault_coverage import fault_coverage
 from simharness.services.faults.fault_blocks import forbidden_faults
 from simharness.services.faults.planned_example import Findings, Isolation, Outline, PlanChoices, WorkloadOutline
+from simharness.services.faults.variant_faults import IN_FLIGHT_NS
 from simharness.services.shared.service_table import WorkloadPace
 from simharness.services.shared.world_requests import DEFAULT_FAULTS
 from simharness.simulator.plugins.registry import KINDS
@@ -242,6 +243,17 @@ def test_a_workload_fails_if_corruption_silences_its_only_member():
 def test_a_corrupted_member_is_not_excused_once_it_has_answered_with_missing_data(test, note):
     (failure,) = job_of(test)(KINDS).run.trace.of_kind("WorkloadFailed")
     assert note in failure.event["note"]
+
+
+@pytest.mark.slow
+def test_a_fault_that_ends_a_rest_follows_the_reply_that_has_ended_it():
+    def follows_earlier_reply(entry):
+        is_at_cue = entry.after.delay_ns % sim.NS_PER_MS == IN_FLIGHT_NS
+        return entry.after.site is not None and entry.after.site.type == "reply" and not is_at_cue
+
+    runs = (finished.run for finished in islice(dense_plans(cases.is_restarted), 4))
+    run = next(run for run in runs if any(map(follows_earlier_reply, run.scenario.triggered)))
+    assert sim.simulate(loads(emit(run.scenario), KINDS)).digest == run.digest
 
 
 @pytest.mark.slow
