@@ -80,14 +80,9 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
         return [headline, *details]
 
     def _describe_plans(self) -> str:
-        text = (
-            f"The workload ran {counted(self.workload_plans, 'plan')}, {self.old_starts or 'none'} after an old start."
-        )
-        return (
-            f"{text} A failover took about {self.failover_ms} ms."
-            if self.failover_ms
-            else f"{text} No failover was measured."
-        )
+        plans = f"{counted(self.workload_plans, 'plan')}, {self.old_starts or 'none'} after an old start"
+        failover = f"A failover took about {self.failover_ms} ms" if self.failover_ms else "No failover was measured"
+        return f"The workload ran {plans}. {failover}."
 
     def _fault_lines(self, option: str) -> list[str]:
         examples = counted(self.examples, "example")

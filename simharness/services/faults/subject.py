@@ -164,6 +164,7 @@ class ServiceSubject:
         if turn is not None and (failover_ms or turn < turns_per_round(kinds)):
             due_kinds = kinds_of_turn(kinds, turn, self._choices.search_seed, by_weight=not has_listed_faults)
         work_ns = self._outline.work_ns_of(self._block_count - 1)
+        can_lose_power = peers_with_power_loss(base)
         self.window = Window(
             allowed=replace(faults_of_block(block, failover_ms), kinds=kinds),
             allowed_ends=None,
@@ -175,9 +176,7 @@ class ServiceSubject:
             has_listed_faults=has_listed_faults,
             due_kinds=due_kinds,
             corrupted=self._corrupted,
-            services_with_power_loss={
-                peer: name for peer, name in self._services.items() if peer in peers_with_power_loss(base)
-            },
+            services_with_power_loss={peer: name for peer, name in self._services.items() if peer in can_lose_power},
         )
         if failover_ms:
             self.window = self._as_dense(self.window)
