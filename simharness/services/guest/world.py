@@ -21,27 +21,22 @@ from types import AsyncGeneratorType, GeneratorType, TracebackType
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar, Unpack
 
 from simharness.processes.faults.delays import Stall
-from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.outage_errors import (
     asks_for_retry,
-    grpc_status,
-    http_status,
-    is_outage_error,
-    unknown_class,
 )
 from simharness.processes.guest.stall_gate import STALL_GATE
 from simharness.processes.guest.unmocked import sleep
 from simharness.processes.outages import MAX_SHORT_NS
-from simharness.processes.shared.program_events import Excuse, untagged
+from simharness.processes.shared.program_events import untagged
 from simharness.processes.shared.service_events import (
     EVENTS_READ,
     FAULTS_BEGAN,
-    MISTAKES,
     TEST_PEER,
 )
 from simharness.services.consistency.script import IsCutOff
 from simharness.services.guest.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
 from simharness.services.guest.custom_faults import CustomFaults
+from simharness.services.guest.failed_attempts import is_permanent, record_poll, record_retry
 from simharness.services.guest.fault_block import BlockState, FaultBlock, read_fault_options
 from simharness.services.guest.injected_faults import faults_on_replicas, refuse
 from simharness.services.guest.leader_watch import LeaderWatch
@@ -106,46 +101,10 @@ _ONE_WORKLOAD_ERROR: Final = (
     "call it once, in the test function and outside `world.faults`. "
     "To choose the faults, pass `faults=world.faults(...)`"
 )
-_CLIENT_ERROR: Final = 400
-_GRPC_REFUSALS: Final = (
-    *("INVALID_ARGUMENT", "NOT_FOUND", "ALREADY_EXISTS", "PERMISSION_DENIED"),
-    *("FAILED_PRECONDITION", "OUT_OF_RANGE", "UNIMPLEMENTED", "UNAUTHENTICATED"),
-)
 
 
 def _fetch_events(kind: str) -> list[dict[str, Any]]:
     return untagged(call(GetEvents(kind)))  # type: ignore[no-any-return]  # a list stays a list
-
-
-def _is_permanent(error: Exception) -> bool:
-    """Return whether another attempt would fail too: the error is a mistake, or the server has refused the request."""
-    is_refused = grpc_status(error) in _GRPC_REFUSALS
-    is_mistake = type(error) in MISTAKES or isinstance(error, AssertionError)
-    return is_mistake or is_refused or (http_status(error) >= _CLIENT_ERROR and not asks_for_retry(error))
-
-
-def _record_retry(outcome: object) -> None:
-    """Report a failed attempt of `retry`, and fail the test if it raised anything but an outage error.
-
-    Such an attempt may have done half its work, so a later success does not excuse it. Outage
-    errors are accepted even without a fault, because a healthy cluster also refuses requests during
-    an election or above a rate limit.
-    """
-    if not isinstance(outcome, Exception):
-        Failures.of_process.add_retried_status(http_status(outcome))
-    elif is_outage_error(outcome):
-        Failures.of_process.add_handled_error(outcome, Excuse.RETRIED)
-    else:
-        context = "world.retry caught this error, which is not an outage error"
-        if name := unknown_class(outcome):
-            context += f'. If it is one, give sim.system test={{"outage_errors": ["{name}"]}}'
-        Failures.of_process.add_error(outcome, f"{context}:")
-
-
-def _record_poll(outcome: object) -> None:
-    """Report an error in an `eventually` condition. It is tolerated, since the condition must still succeed."""
-    if isinstance(outcome, Exception) and not isinstance(outcome, AssertionError):
-        Failures.of_process.add_handled_error(outcome, Excuse.RETRIED)
 
 
 def _is_valid_argument(word: object) -> bool:
@@ -224,10 +183,10 @@ class World:
         attempts = Attempts(
             lambda: function(*args, **kwargs),
             lambda result: not asks_for_retry(result),
-            lambda error: _is_permanent(error) or self._is_cut_off(),
+            lambda error: is_permanent(error) or self._is_cut_off(),
             _RETRY_SECONDS,
             TimeoutError,
-            on_retry=_record_retry,
+            on_retry=record_retry,
             extra_seconds=extra_seconds,
         )
         return attempts.run()  # type: ignore[no-any-return]  # the result of `function`
@@ -271,7 +230,7 @@ class World:
             lambda error: isinstance(error, NameError) or self._is_cut_off(),
             seconds,
             AssertionError,
-            on_retry=_record_poll,
+            on_retry=record_poll,
             extra_seconds=extra_seconds,
         )
         return attempts.run()  # type: ignore[no-any-return]  # as above
