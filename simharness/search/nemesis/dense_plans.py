@@ -31,7 +31,6 @@ from simharness.search.nemesis.plans import (
     draw_series,
 )
 from simharness.simulator.plugins.fault_classes import fault_class
-from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.network import Cut
 from simharness.support.units import NS_PER_MS
 
@@ -86,8 +85,7 @@ def _draw_noise(draws: Draws, kind: str, window: Window) -> Incident:
 
 def _draw_failover(draws: Draws, kinds: Sequence[str], sequel: Incident, window: Window) -> list[Incident]:
     """Return an outage of the leader that outlasts a failover, and then `sequel`, which lets that failover end."""
-    # Few peers may be corrupted. If that began most plans, it would always be the first leader.
-    outage_kinds = [kind for kind in kinds if issubclass(fault_class(kind), OUTAGES) and kind != DiskCorruption.kind]
+    outage_kinds = [kind for kind in kinds if issubclass(fault_class(kind), OUTAGES)]
     if not outage_kinds or window.has_one_server:
         return [sequel]
     outage = draw_incident(draws, [draws.pick(outage_kinds)], window)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from simharness.search.draws._hypothesis import Draws, draw_seeded
 from simharness.search.example.simulation import Simulation
 from simharness.search.nemesis.minority import Minority
-from simharness.search.nemesis.plans import Cue, Incident, Plan, Step, Window
+from simharness.search.nemesis.plans import Cue, Incident, Plan, Role, Step, Window
 from simharness.search.nemesis.subject import Moment, Subject
 from simharness.search.nemesis.targets import Situation, faults_of_step, peers_in_role
 from simharness.simulator.scenario.faults.disks import DiskCorruption
@@ -77,7 +77,9 @@ class StepInjector:
         end_ns = at_ns + step.duration_ms * NS_PER_MS
 
         def resolve(draws: Draws) -> tuple[tuple[str, ...], list[Mutation]]:
-            target = peers_in_role(step.role, situation, self._window.state, draws)
+            # The first corruption may use up the limit, and the roles of a plan mostly name the leader.
+            role = draws.pick((step.role, Role.FOLLOWER)) if step.kind == DiskCorruption.kind else step.role
+            target = peers_in_role(role, situation, self._window.state, draws)
             return target, faults_of_step(step, target, at_ns, situation, self._window, draws)
 
         resolved = draw_seeded(resolve, str(step.seed))

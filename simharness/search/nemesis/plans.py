@@ -286,8 +286,6 @@ def _cues_of(window: Window) -> Sequence[Cue]:
 
 def _draw_role(draws: Draws, cue: Cue, kind: str, previous: Step | None) -> Role:
     """Draw the target of a step. `previous` is the step before it in its incident."""
-    if kind == DiskCorruption.kind and draws.pick((False, True)):
-        return Role.FOLLOWER  # the first hit may use up the limit, and the other roles mostly name the leader
     role = draws.pick(_ROLES)
     if previous is None:
         if cue is Cue.TIME:

@@ -100,7 +100,14 @@ def test_the_seconds_of_the_test_stay():
 
 
 @pytest.mark.parametrize(
-    ("block", "is_shortened"), [({}, True), ({"outage_ns": 5 * S}, False), ({"faults": ["latency_spike"]}, False)]
+    ("block", "is_shortened"),
+    [
+        ({}, True),
+        ({"outage_ns": 5 * S}, False),
+        ({"faults": ["latency_spike"]}, False),
+        ({"faults": ["restart"], "ranges": {"down_ms": [100]}}, False),
+        ({"faults": ["restart"], "ranges": {"duration_ms": [100]}}, True),
+    ],
 )
 def test_calls_time_out_early_only_if_the_faults_make_them_time_out_anyway(block, is_shortened):
     examples = planned_examples(20, block=block)
