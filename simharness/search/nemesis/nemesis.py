@@ -19,6 +19,8 @@ from simharness.support.units import NS_PER_MS
 
 _CUE_TIMEOUT_NS: Final = 500 * NS_PER_MS
 """How long an incident waits for its cue. Then it begins without one."""
+_LATE_WORK_NS: Final = 5_000 * NS_PER_MS
+"""The messages of a background job can come this long after the work of the test."""
 _MAX_STEPS_WITHOUT_WORK: Final = 3
 """Once the workload has ended, a plan goes on only if it has taken fewer steps. Each fault keeps the window open for longer."""
 _FAILOVERS_UNTIL_STARVED: Final = 2
@@ -109,6 +111,8 @@ class _Track:
             self.waits_until_ns = self._window.last_ns  # a test that names its events wants no faults at other times
         elif cue is Cue.REPLY and self._window.failover_ms:
             self.waits_until_ns += _FAILOVERS_TO_RECOVER * self._window.failover_ms * NS_PER_MS
+        elif cue is Cue.MESSAGE and self._window.message_sites:
+            self.waits_until_ns += self._window.work_ns + _LATE_WORK_NS
         elif cue in (Cue.MESSAGE, Cue.REPLY):
             self.waits_until_ns += _CUE_TIMEOUT_NS
         elif cue is not Cue.TIME and previous_end_ns is not None:

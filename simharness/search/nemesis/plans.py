@@ -145,6 +145,8 @@ class Window(NamedTuple):
     """
     due_kinds: tuple[str, ...] = ()
     """The kinds whose turn it is, because the search has tried them least."""
+    message_sites: int = 0
+    """With listed faults: how many different messages the window had without faults. Incidents are spread over those."""
     failover_ms: int = 0
     """If the window is dense: how long the system takes to replace its leader. Otherwise 0."""
     long_outage_ms: int = 0
@@ -183,7 +185,10 @@ _CUES: Final = (*(Cue.MESSAGE,) * 5, Cue.TIME, Cue.TIME, Cue.REPLY, Cue.LEADER_C
 _DENSE_CUES: Final = (*_CUES, Cue.REPLY, Cue.REPLY)
 """A workload has few listed faults, which would otherwise hit its replies."""
 _CUES_OF_ONE_SERVER: Final = (*(Cue.REPLY,) * 5, Cue.MESSAGE, Cue.TIME, Cue.RESTART)
+_CUES_OF_REQUESTS: Final = (*(Cue.MESSAGE,) * 7, Cue.REPLY, Cue.TIME, Cue.RESTART)
 _SKIPPED_CUES: Final = (0, 0, 0, 1, 2, 3)
+_SHARES_OF_SITES: Final = (1, 2, 4)
+"""With `message_sites`, an incident skips up to all, half or a quarter of that many messages."""
 _ROLES: Final = (
     *(Role.LEADER,) * 6,
     Role.FOLLOWER,
@@ -220,6 +225,8 @@ def draw_power_limit(draws: Draws, window: Window) -> bool:
 def _draw_due_incidents(draws: Draws, window: Window) -> list[Incident]:
     """Draw incidents that have each due kind once."""
     kinds = draws.shuffled(window.due_kinds)
+    if window.message_sites:  # most requests have one target, where a crash would hide the other faults of an incident
+        return [draw_incident(draws, [kind], window)._replace(gap_percent=0) for kind in kinds]
     groups = [kinds[first : first + MAX_KINDS] for first in range(0, len(kinds), MAX_KINDS)]
     incidents = [draw_incident(draws, group, window) for group in groups]
     if len(incidents) > 1:
@@ -275,10 +282,18 @@ def draw_incident(draws: Draws, kinds: Sequence[str], window: Window) -> Inciden
             duration_ms = draws.pick((shared_ms, shared_ms, shared_ms, draws(allowed.duration_ms)))
         role = _draw_role(draws, cue, kind, steps[-1] if steps else None)
         steps.append(Step(kind, role, delay_ms, duration_ms, draws(seeds())))
-    return Incident(draws.pick(_GAP_PERCENT), cue, draws.pick(_SKIPPED_CUES), tuple(steps))
+    return Incident(draws.pick(_GAP_PERCENT), cue, _draw_skipped_cues(draws, cue, window), tuple(steps))
+
+
+def _draw_skipped_cues(draws: Draws, cue: Cue, window: Window) -> int:
+    if cue is Cue.MESSAGE and window.message_sites:
+        return window.message_sites * draws.pick(range(POOL)) // (POOL * draws.pick(_SHARES_OF_SITES))
+    return draws.pick(_SKIPPED_CUES)
 
 
 def _cues_of(window: Window) -> Sequence[Cue]:
+    if window.message_sites:
+        return _CUES_OF_REQUESTS
     if window.has_one_server:
         return _CUES_OF_ONE_SERVER
     return _DENSE_CUES if window.failover_ms else _CUES

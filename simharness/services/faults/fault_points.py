@@ -18,10 +18,10 @@ Which points we report depends on the example:
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from simharness.processes.shared.interactions import INTERACTION, Interaction, Site, interaction_of
+from simharness.processes.shared.interactions import INTERACTION, Interaction, RequestEffect, Site, interaction_of
 from simharness.processes.shared.service_events import (
     FAULTS_BEGAN,
     FAULTS_ENDED,
@@ -75,7 +75,8 @@ def read_findings(planned: PlannedExample, run: Run, effects: Effects, without_f
     if planned.is_baseline:
         points = [timed.point for timed in timed_points]
         cluster = cluster_of([point.visit for point in points], findings.blocks, scenario)
-        findings.outline = Outline(cluster, _work_times_ns(run), outline_of_workload(effects, cluster))
+        sites = tuple([_count_sites(points, block) for block in range(len(findings.blocks))])
+        findings.outline = Outline(cluster, _work_times_ns(run), outline_of_workload(effects, cluster), sites)
         findings.isolations = list(isolations(cluster, findings.blocks))
         listed_points = [point for point in points if not _is_between_servers(point.visit, cluster)]
         _add_points(findings, listed_points, scenario, without_files)
@@ -84,6 +85,11 @@ def read_findings(planned: PlannedExample, run: Run, effects: Effects, without_f
         findings.failovers_ns = list(failovers_ns(effects, planned.outline.cluster))
     _add_outage_summary(findings, run)
     return findings
+
+
+def _count_sites(points: Sequence[FaultPoint], block: int) -> int:
+    visits = [point.visit for point in points if point.block == block and point.visit.peer != point.visit.other_peer]
+    return len({visit.site for visit in visits if visit.effect is not RequestEffect.ROUTINE})
 
 
 def _scan_events(run: Run) -> tuple[Findings, list[_TimedPoint]]:

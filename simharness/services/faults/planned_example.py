@@ -72,10 +72,16 @@ class Outline(NamedTuple):
     work_ns: tuple[int, ...] = ()
     """How long the body of each block took."""
     workload: WorkloadOutline | None = None
+    sites: tuple[int, ...] = ()
+    """How many different requests and replies each block had, apart from routine ones."""
 
     def work_ns_of(self, block: int) -> int:
         """Return how long the body of a block is expected to take. Other arguments may give a test more blocks."""
         return self.work_ns[min(block, len(self.work_ns) - 1)] if self.work_ns else _USUAL_WORK_NS
+
+    def sites_of(self, block: int) -> int:
+        """Like `work_ns_of`, for `sites`."""
+        return self.sites[min(block, len(self.sites) - 1)] if self.sites else 0
 
 
 class PlanChoices(NamedTuple):

@@ -175,6 +175,7 @@ class ServiceSubject:
             max_steps=_MIN_STEPS + work_ns // _WORK_PER_STEP_NS,
             has_listed_faults=has_listed_faults,
             due_kinds=due_kinds,
+            message_sites=self._outline.sites_of(self._block_count - 1) if has_listed_faults else 0,
             corrupted=self._corrupted,
             services_with_power_loss={peer: name for peer, name in self._services.items() if peer in can_lose_power},
         )
