@@ -17,7 +17,7 @@ from simharness.services.faults.variant_faults import faults_for
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.faults.network import Partition
 from simharness.simulator.scenario.faults.peers import Restart
-from tests.services.apps import flooded
+from tests.services.apps import flooded, plan_cases
 from tests.services.test_planner import plan
 from tests.services.test_search import search_of
 
@@ -100,6 +100,16 @@ def test_plans_and_the_list_keep_to_the_ranges_and_targets():
             assert length_ns <= (30 if isinstance(entry.mutation, Restart) else 400) * MS
     faults = [entry.mutation for entries in planned for entry in entries if entry.mutation.peers_hit()]
     assert {fault.peers_a if isinstance(fault, Partition) else fault.peers_hit() for fault in faults} == {("node-2",)}
+
+
+def test_plans_begin_at_early_and_at_late_requests():
+    halves = set()
+    for finished in islice(plans_of(plan_cases.asks_for_each_letter), 40):
+        if site := finished.run.scenario.triggered[0].after.site:
+            halves.add(site.summary > "GET /m")
+        if len(halves) == 2:
+            break
+    assert halves == {False, True}
 
 
 def test_a_named_event_triggers_faults_after_the_workload():

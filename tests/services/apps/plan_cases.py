@@ -1,8 +1,10 @@
-"""Workloads for the plans of the nemesis. `tests/services/workloads/test_plans.py` runs them."""
+"""Tests for the plans of the nemesis. `tests/services/workloads/test_plans.py` runs most of them."""
 
 import time
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection
+from string import ascii_lowercase
+from urllib.request import urlopen
 
 import simharness as sim
 from tests.services.apps import toy_store
@@ -140,7 +142,18 @@ class Poster:
             connection.getresponse()  # any status will do
 
 
-@sim.test(sim.system(web=sim.service("python -m http.server 80", ready=80)))
+WEB = sim.system(web=sim.service("python -m http.server 80", ready=80))
+
+
+@sim.test(WEB)
+def asks_for_each_letter(world):
+    with world.faults(sim.fault.ConnectionReset):
+        for letter in ascii_lowercase:
+            with suppress(OSError):
+                urlopen(f"http://web/{letter}")
+
+
+@sim.test(WEB)
 def is_restarted(world):
     world.check_workload(Adds(), Poster, faults=world.faults(sim.fault.Restart, down_ms=3_500))
 
