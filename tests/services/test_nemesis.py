@@ -103,13 +103,14 @@ def test_plans_and_the_list_keep_to_the_ranges_and_targets():
 
 
 def test_plans_begin_at_early_and_at_late_requests():
-    halves = set()
+    are_late = set()
     for finished in islice(plans_of(plan_cases.asks_for_each_letter), 40):
-        if site := finished.run.scenario.triggered[0].after.site:
-            halves.add(site.summary > "GET /m")
-        if len(halves) == 2:
+        first = finished.run.scenario.triggered[0]  # each plan has a fault
+        if site := first.after.site:
+            are_late.add(site.summary > "GET /r")
+        if len(are_late) == 2:
             break
-    assert halves == {False, True}
+    assert are_late == {False, True}
 
 
 def test_a_named_event_triggers_faults_after_the_workload():

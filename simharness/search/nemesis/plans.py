@@ -185,7 +185,8 @@ _CUES: Final = (*(Cue.MESSAGE,) * 5, Cue.TIME, Cue.TIME, Cue.REPLY, Cue.LEADER_C
 _DENSE_CUES: Final = (*_CUES, Cue.REPLY, Cue.REPLY)
 """A workload has few listed faults, which would otherwise hit its replies."""
 _CUES_OF_ONE_SERVER: Final = (*(Cue.REPLY,) * 5, Cue.MESSAGE, Cue.TIME, Cue.RESTART)
-_CUES_OF_REQUESTS: Final = (*(Cue.MESSAGE,) * 7, Cue.REPLY, Cue.TIME, Cue.RESTART)
+_CUES_OF_REQUESTS: Final = (*(Cue.MESSAGE,) * 8, Cue.TIME, Cue.RESTART)
+"""These messages include the replies."""
 _SKIPPED_CUES: Final = (0, 0, 0, 1, 2, 3)
 _SHARES_OF_SITES: Final = (1, 2, 4)
 """With `message_sites`, an incident skips up to all, half or a quarter of that many messages."""
@@ -213,6 +214,8 @@ def draw_plan(draws: Draws, window: Window) -> Plan:
     incidents = incidents or draw_series(draws, draw_kinds(draws, window.fault_kinds, window), window)
     # Begin in the first quarter of the work, so that the system has something left to do afterwards.
     start_ms = window.work_ns // NS_PER_MS * draws.pick(range(POOL)) // (4 * POOL)
+    if window.message_sites and incidents[0].cue is Cue.MESSAGE:
+        start_ms = 0  # it counts the messages from the first one, or too few might be left
     background = _draw_background(draws, window)
     return Plan(background, start_ms, tuple(incidents), keeps_power_of_majority=draw_power_limit(draws, window))
 

@@ -75,7 +75,7 @@ def read_findings(planned: PlannedExample, run: Run, effects: Effects, without_f
     if planned.is_baseline:
         points = [timed.point for timed in timed_points]
         cluster = cluster_of([point.visit for point in points], findings.blocks, scenario)
-        sites = tuple([_count_sites(points, block) for block in range(len(findings.blocks))])
+        sites = tuple([_count_sites(points, index, block["peers"]) for index, block in enumerate(findings.blocks)])
         findings.outline = Outline(cluster, _work_times_ns(run), outline_of_workload(effects, cluster), sites)
         findings.isolations = list(isolations(cluster, findings.blocks))
         listed_points = [point for point in points if not _is_between_servers(point.visit, cluster)]
@@ -87,9 +87,10 @@ def read_findings(planned: PlannedExample, run: Run, effects: Effects, without_f
     return findings
 
 
-def _count_sites(points: Sequence[FaultPoint], block: int) -> int:
+def _count_sites(points: Sequence[FaultPoint], block: int, exposed: Collection[str]) -> int:
     visits = [point.visit for point in points if point.block == block and point.visit.peer != point.visit.other_peer]
-    return len({visit.site for visit in visits if visit.effect is not RequestEffect.ROUTINE})
+    hittable = [visit for visit in visits if visit.peer in exposed or visit.other_peer in exposed]
+    return len({visit.site for visit in hittable if visit.effect is not RequestEffect.ROUTINE})
 
 
 def _scan_events(run: Run) -> tuple[Findings, list[_TimedPoint]]:

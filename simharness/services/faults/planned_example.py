@@ -73,7 +73,7 @@ class Outline(NamedTuple):
     """How long the body of each block took."""
     workload: WorkloadOutline | None = None
     sites: tuple[int, ...] = ()
-    """How many different requests and replies each block had, apart from routine ones."""
+    """How many different requests and replies faults could hit in each block, apart from routine ones."""
 
     def work_ns_of(self, block: int) -> int:
         """Return how long the body of a block is expected to take. Other arguments may give a test more blocks."""
