@@ -18,6 +18,7 @@ from simharness.report.story.error_report import REPORT_ERRORS, ErrorReport, err
 from simharness.report.story.short_text import without_library_frames
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.checks.claims import RULES_HOLD, default_claim, explanation_of, steps_of
+from simharness.simulator.checks.histories.operations import STATUS_EVENT
 from simharness.simulator.checks.histories.proof import Proof, proof_of
 from simharness.simulator.checks.typo_hint import bounded_kind, recordable_event_kinds, remark
 from simharness.simulator.engine.records import ENGINE_EVENTS, OPERATION
@@ -42,7 +43,8 @@ _INDENT: Final = " " * LABEL_WIDTH
 # These patterns pick lines from the event log without parsing every line as JSON.
 _ENGINE_DETAILS: Final = "|".join(kind for kind in ENGINE_EVENTS if kind != "Mutation").encode()
 _HOST_EVENT_OR_MUTATION: Final = re.compile(rb'"event":\{"kind":"(?!(%s)")' % _ENGINE_DETAILS)
-_PROOF_EVENT: Final = re.compile(rb'\{"kind":"(%s)"' % f"{OPERATION}|{WORKLOAD_FAILED}|{PROGRAM_FAILED}".encode())
+_PROOF_KINDS: Final = (OPERATION, STATUS_EVENT, WORKLOAD_FAILED, PROGRAM_FAILED)
+_PROOF_EVENT: Final = re.compile(rb'\{"kind":"(%s)"' % "|".join(_PROOF_KINDS).encode())
 _EVENT_KIND: Final = rb'"event":\{"kind":("(?:[^"\\]|\\.)*")'
 
 

@@ -10,12 +10,14 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from simharness.processes.report.process_story import ProcessStory
-from simharness.processes.shared.service_events import LEADER_NAMED, TEST_BEGAN, TEST_PEER
+from simharness.processes.shared.service_events import ACTION_ENDED, LEADER_NAMED, TEST_BEGAN, TEST_PEER, ActionOutcome
 from simharness.report.story.failure_history import HistoryRow, Section
+from simharness.report.story.fault_spans import FaultSpan
 from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.run_story import Period, distance_from
 from simharness.report.story.states import SampledStates
 from simharness.services.server_logs import rank_log_lines
+from simharness.services.shared.operator_faults import Action
 from simharness.services.shared.service_table import table_of
 from simharness.simulator.checks.histories.operations import EVENT
 from simharness.support.units import seconds
@@ -31,6 +33,7 @@ class Leadership(NamedTuple):
     member: str
     start_ns: int
     end_ns: int
+    group: str
 
 
 class ClusterStory(ProcessStory):
@@ -60,10 +63,10 @@ class ClusterStory(ProcessStory):
     def describe_peer(self, peer: str, at_ns: int) -> str:
         """Say whether a member is the leader or a follower."""
         leaders = self._leaders
-        leader = next((each.member for each in reversed(leaders) if each.start_ns <= at_ns <= each.end_ns), None)
-        if leader is None:
+        current = {each.group: each.member for each in leaders if each.start_ns <= at_ns <= each.end_ns}
+        if not current:
             return peer
-        if peer == leader:
+        if peer in current.values():
             return f"{peer} (leader)"
         # A peer of another service, such as a sentinel or a proxy, is not a follower.
         can_lead = any(self._service_of.get(peer) == self._service_of.get(each.member) for each in leaders)
@@ -72,10 +75,28 @@ class ClusterStory(ProcessStory):
     def roles(self) -> Mapping[str, Sequence[Period]]:
         """Return the members, each with the times in which it was the leader."""
         roles: dict[str, list[Period]] = {member: [] for member in self.members}
-        for member, start_ns, end_ns in self._leaders:
-            description = f"{member}: last seen as the leader from {seconds(start_ns)} to {seconds(end_ns)}"
+        for member, start_ns, end_ns, group in self._leaders:
+            description = (
+                f"{member}: last seen as the leader{_of_group(group)} from {seconds(start_ns)} to {seconds(end_ns)}"
+            )
             roles.setdefault(member, []).append(Period("leader", start_ns, end_ns, description))
         return roles
+
+    def listed_faults(self, end_ns: int) -> list[FaultSpan]:
+        """Add to each action that was not done why it was not."""
+        endings = {
+            (event.event["name"], event.event["peer"], event.event["due_ns"]): event.event
+            for event in self.run.trace.of_kind(ACTION_ENDED)
+        }
+        faults = []
+        for fault in super().listed_faults(end_ns):
+            action = fault.mutation
+            ending = endings.get((action.name, action.peer, action.at_ns)) if isinstance(action, Action) else None
+            if ending is None or ending["outcome"] == ActionOutcome.DONE:
+                faults.append(fault)
+            else:
+                faults.append(fault._replace(label=f"{fault.label} -> {ending['outcome']} ({ending['error']})"))
+        return faults
 
     def sections(self, samples: SampledStates, failure: FailedCheck) -> list[Section]:
         """For a cluster, return the faults, the leaders and the log lines up to the failure."""
@@ -94,10 +115,12 @@ class ClusterStory(ProcessStory):
         leaders = self._leaders
         rows = []
         for index, leader in enumerate(leaders):
-            text = "is the leader"
-            if index and leaders[index - 1].member != leader.member:
-                text = f"replaces {leaders[index - 1].member}"
-            if leader.end_ns < self.run.end_ns and all(other.start_ns != leader.end_ns for other in leaders):
+            text = f"is the leader{_of_group(leader.group)}"
+            earlier = [other.member for other in leaders[:index] if other.group == leader.group]
+            if earlier and earlier[-1] != leader.member:
+                text = f"replaces {earlier[-1]}" + (f" in group {leader.group}" if leader.group else "")
+            successors = [other for other in leaders if (other.group, other.start_ns) == (leader.group, leader.end_ns)]
+            if leader.end_ns < self.run.end_ns and not successors:
                 text += f", and has stepped down by {seconds(leader.end_ns)}"
             rank = distance_from(proof_ns, leader.start_ns, leader.end_ns)
             rows.append(HistoryRow(leader.start_ns, index, leader.member, text, rank=rank))
@@ -128,14 +151,20 @@ class ClusterStory(ProcessStory):
 def _leaderships(run: RunReport) -> list[Leadership]:
     """Return the leaders in order. Each lasts until the test notices its end."""
     leaders: list[Leadership] = []
-    current = None
+    current: dict[str, int] = {}  # the index of each group's leader
     for event in run.trace.of_kind(LEADER_NAMED):
         member = event.event["leader"]
-        if member == current:
+        group = event.event.get("group", "")
+        if group in current and leaders[current[group]].member == member:
             continue  # each `world.faults` block names its first leader again
-        if current is not None:
-            leaders[-1] = leaders[-1]._replace(end_ns=event.at_ns)
+        if group in current:
+            index = current.pop(group)
+            leaders[index] = leaders[index]._replace(end_ns=event.at_ns)
         if member is not None:
-            leaders.append(Leadership(member, event.at_ns, run.end_ns))
-        current = member
+            current[group] = len(leaders)
+            leaders.append(Leadership(member, event.at_ns, run.end_ns, group))
     return leaders
+
+
+def _of_group(group: str) -> str:
+    return f" of group {group}" if group else ""

@@ -4,6 +4,10 @@ from simharness.simulator.plugins.plugin import Plugin, Subcommand
 
 PLUGIN = Plugin(
     driver="simharness.services.driver_kind:DRIVER_KIND",
+    faults={
+        "action": "simharness.services.shared.operator_faults:Action",
+        "upgrade": "simharness.services.shared.operator_faults:Upgrade",
+    },
     hooks={
         "coverage": "simharness.services.coverage:add_coverage",
         "failure": "simharness.services.failure:refine_failure",

@@ -1,4 +1,4 @@
-"""What a service test adds to a failure: the finding of a consistency check, or the remarks on an existing test."""
+"""What a service test adds to a failure: its drawn settings, the finding of a consistency check, or remarks on stalls."""
 
 import ast
 from operator import attrgetter
@@ -10,6 +10,7 @@ from simharness.processes.faults.delays import Stall
 from simharness.search.failures import Failure
 from simharness.search.verdict_failure import FailedRun
 from simharness.services.consistency.findings.trial_failure import trial_failure
+from simharness.services.reach import drawn_settings_of
 from simharness.services.shared.service_table import DEFAULT_STALL_MS, TEST_ARGUMENT, table_of
 from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.simulator.scenario.triggers import mutation_of
@@ -23,6 +24,9 @@ _MISSING_IN_PEER: Final = (
 def refine_failure(failure: Failure, run: FailedRun | None) -> Failure:
     """Implement the hook `failure`."""
     test = table_of(failure.scenario)
+    if settings := drawn_settings_of(failure.scenario):
+        note = f"drawn settings: {', '.join(settings)}. Shrinking resets those that the failure does not need"
+        failure = replace(failure, notes=(*failure.notes, note))
     if test.consistency is not None:
         return trial_failure(failure, run)
     if test.pytest is None:

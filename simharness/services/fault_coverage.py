@@ -17,6 +17,7 @@ from simharness.services.consistency.trial_list import (
 )
 from simharness.services.faults.fault_list import EntryStatus, FaultList
 from simharness.services.faults.fault_variant import FaultVariant
+from simharness.services.reach import Reach
 from simharness.support.safe_repr import counted, printable
 from simharness.support.units import NS_PER_MS
 
@@ -65,7 +66,8 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     workload_plans: int = 0
     old_starts: int = 0
     failover_ms: int = 0
-    """These three are as in `FaultList`."""
+    reach: Reach = msgspec.field(default_factory=Reach)
+    """These four are as in `FaultList`."""
 
     def lines(self, option: str = "--sim-all-faults") -> list[str]:
         """Return the summary. `option` is the command-line option to suggest for trying more faults."""
@@ -77,7 +79,7 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
             details.insert(0, earlier)
         if self.workload_plans:
             details.insert(0, self._describe_plans())
-        return [headline, *details]
+        return [headline, *details, *self.reach.lines()]
 
     def _describe_plans(self) -> str:
         plans = f"{counted(self.workload_plans, 'plan')}, {self.old_starts or 'none'} after an old start"
@@ -172,6 +174,7 @@ def fault_coverage(fault_list: FaultList) -> FaultCoverage:
         workload_plans=fault_list.workload_plans,
         old_starts=fault_list.old_starts,
         failover_ms=fault_list.failover_ms,
+        reach=fault_list.reach,
     )
 
 
@@ -179,6 +182,7 @@ def not_tried(fault_list: FaultList) -> Iterator[str]:
     """Yield a phrase for each gap in the search, with any option that would close it in parentheses."""
     if trials := trials_of(fault_list):
         yield from trials.gaps
+    yield from fault_list.reach.gaps()
     yield from _untried_variants(fault_list)
     yield from _untried_power_losses(fault_list)
     can_hit_services = bool(fault_list.has_lost_power)  # it has a key for each such service

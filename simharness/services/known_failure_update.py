@@ -23,12 +23,14 @@ from msgspec.structs import replace
 
 from simharness.processes.shared.interactions import site_of
 from simharness.search import session_options
+from simharness.search.draws._hypothesis import decode_choices
 from simharness.search.judge_run import run_example
 from simharness.search.known_failure_update import OutdatedError, choices_of, nearest, redrawn
 from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
 from simharness.search.shrink import passes
 from simharness.search.shrink.origin import Choices, Provenance
 from simharness.services.consistency.accepted_file import AcceptedFindings
+from simharness.services.drawn_settings import DrawnSettings
 from simharness.services.faults.fault_blocks import forbidden_faults
 from simharness.services.faults.long_faults import timeout_ns
 from simharness.services.faults.variant_faults import peers_with_power_loss
@@ -47,6 +49,8 @@ def update_for_test(
     accepted: AcceptedFindings | None,
     saved: Scenario,
     provenance: Provenance | None,
+    *,
+    settings: DrawnSettings | None = None,
 ) -> Scenario:
     """Return the saved scenario with the current services, timeout and parameters.
 
@@ -56,6 +60,7 @@ def update_for_test(
         accepted: The findings that are accepted now.
         saved: The scenario that failed.
         provenance: Holds the Hypothesis choices that produced `saved`, if they were stored.
+        settings: Draws the settings of the current services.
 
     Raises:
         OutdatedError: If the test has no such example.
@@ -64,6 +69,10 @@ def update_for_test(
     current = nearest(scenarios, choices)
     if saved.test is None or current.test is None:
         raise OutdatedError("it is not a service test's file")
+
+    if settings is not None:
+        saved_settings = provenance.settings if provenance else {}
+        current = settings.apply(current, {key: decode_choices(word) or () for key, word in saved_settings.items()})
 
     trial = table_of(saved).consistency
     arguments = table_of(current).arguments | _still_drawable(table_of(saved).arguments, drawn, choices)

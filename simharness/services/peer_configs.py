@@ -25,6 +25,7 @@ from pathlib import Path
 from typing import Final, Literal, TypedDict, cast
 
 from simharness.processes.executable.command import objection_to_directory
+from simharness.processes.net.names import service_of
 from simharness.processes.shared import module_search
 from simharness.processes.shared.env_files import fingerprint, variables_of
 from simharness.processes.shared.program_events import EXECUTABLE_KIND
@@ -144,10 +145,8 @@ class _ConfigBuilder:
         """Return the settings of all peers. `test_module` is empty under `pytest --simulate`."""
         common = defaults | self.start_directory.common_settings(defaults["python_path"])
         configs: dict[str, PeerConfig] = {}
-        for name, service in self.system.services.items():
-            replicas = self.system.peers(name)
-            for peer in replicas:
-                configs[peer] = self._peer_config(common, service, peer, replicas)
+        for peer, service in self.system.by_peer.items():
+            configs[peer] = self._peer_config(common, service, peer, self.system.peers(service_of(peer)))
         configs[TEST_PEER] = self._test_peer_config(common, test_module)
         return configs
 

@@ -10,15 +10,18 @@ from simharness.services.shared.world_requests import (
     EndFault,
     GetEvents,
     GetExtraTime,
+    GetFaultPeriods,
     GetFaultTimeLeft,
     GetMore,
     GetOutput,
     GetStatus,
     GetTest,
+    GetUptime,
     HasDeadWorkers,
     Inject,
     NameFault,
     ReadSqlite,
+    ReplaceDisk,
     StartPeer,
 )
 
@@ -39,6 +42,9 @@ WorldRequest = (
     | GetExtraTime
     | HasDeadWorkers
     | ReadSqlite
+    | GetFaultPeriods
+    | GetUptime
+    | ReplaceDisk
     | GetMore
 )
 

@@ -26,12 +26,14 @@ from msgspec.structs import replace
 
 from simharness.processes.executable.command import commands_of, find_program, objection_to_directory
 from simharness.processes.net.names import service_of
-from simharness.processes.shared.program_events import DIRECTORY_ADVICE, PROGRAM_KIND
+from simharness.processes.shared.env_files import variables_of
+from simharness.processes.shared.program_events import DIRECTORY_ADVICE, EXECUTABLE_KIND, PROGRAM_KIND
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.search.draws.numbers import ints, seeds
 from simharness.search.scenario_parts import declare_peers, links
 from simharness.search.unshared_imports import with_own_imports
 from simharness.services.arguments import argument_text, require_plain_arguments
+from simharness.services.drawn_settings import DrawnSettings, has_drawn_program
 from simharness.services.peer_configs import PeerConfig, configs_for_pytest, configs_for_sim_test
 from simharness.services.runtime import Runtime, as_program, choose_runtime
 from simharness.services.shared.service_table import DJANGO_SETTINGS, ServiceDecl, ServiceTestDecl, table_of
@@ -121,6 +123,22 @@ def scenarios_of(
     return scenarios()
 
 
+def settings_of(test: ServiceTest, runtime: Runtime) -> DrawnSettings:
+    """Return what draws the settings for the scenarios of a test.
+
+    Raises:
+        InputError: If a drawn program is missing.
+    """
+
+    def build_peers(system: ServiceSystem) -> tuple[PeerDecl, ...]:
+        peers = _build_peers(system, _resolve_test(test, system).configs, runtime)
+        secrets_of_peers(peers, test.bound_name())
+        return peers
+
+    configs = _resolve_test(test).configs
+    return DrawnSettings(test.system, build_peers, lambda peer: variables_of(configs[peer]))
+
+
 def peers_of_pytest(system: ServiceSystem, folder: str, runtime: Runtime) -> tuple[PeerDecl, ...]:
     """Return the peers of an ordinary test under `pytest --simulate`.
 
@@ -151,6 +169,9 @@ def runtime_of(test: ServiceTest) -> Runtime:
     """Return the runtime with which a test's search starts, and the reason for it."""
     resolved = _resolve_test(test)
     forced = _forced_executables({**test.system.services, TEST_PEER: test.system.test})
+    for name in test.system.services:
+        if has_drawn_program(test.system, name):
+            return Runtime(EXECUTABLE_KIND, f"the program of {name} is drawn")
     return choose_runtime(resolved.configs, forced, resolved.import_root)
 
 
@@ -162,9 +183,9 @@ class _ResolvedTest(NamedTuple):
     configs: dict[str, PeerConfig]
 
 
-def _resolve_test(test: ServiceTest) -> _ResolvedTest:
+def _resolve_test(test: ServiceTest, drawn_system: ServiceSystem | None = None) -> _ResolvedTest:
     file = Path(test.namespace["__file__"]).resolve()
-    system = test.system
+    system = drawn_system or test.system
     # The module is imported from the directory above its outermost package.
     import_root = next(folder for folder in file.parents if not folder.joinpath("__init__.py").exists())
     module = ".".join(file.relative_to(import_root).with_suffix("").parts)

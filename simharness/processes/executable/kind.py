@@ -182,7 +182,7 @@ class ExecutableHost(ProcessHost):
         self._boot_request = _with_command_server(context, boot)
 
     def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
-        cut = self._power_cut
+        cut = None if self.has_new_disk else self._power_cut
         start = msgspec.structs.replace(
             self._boot_request,
             disk=self._peer.disk,
@@ -190,6 +190,7 @@ class ExecutableHost(ProcessHost):
             now_ns=now_ns,
             boot_ns=boot_ns,
             is_rebooted=self._is_rebooted,
+            has_new_disk=self.has_new_disk,
             power_cut=None if cut is None else DiskPowerCut(cut.kept_ppm, cut.rng.u64(), cut.keeps_names),
             corruptions=self._corruptions,
             traces_calls=self._traces_calls,

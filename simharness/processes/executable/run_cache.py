@@ -110,6 +110,8 @@ class _SnapshotRecord(_Record):
     disks: dict[int, int]
     running: dict[int, Boot]
     is_start: bool
+    is_wanted: bool
+    """Whether the engine has asked for it."""
     ancestors: list["_SnapshotRecord"]
     """The snapshot in whose branch this snapshot was taken, then its parent, and so on. They must outlive it."""
 
@@ -137,6 +139,10 @@ class _Cache:
         needed = [record, *record.ancestors]
         self.snapshots = [other for other in self.snapshots if other not in needed] + needed
         same_kind = [other for other in self.snapshots if other.is_start == record.is_start]
+        # Minutes of work may lie between a start and a wanted snapshot, so the latest such start does not count.
+        wanted = [other for other in self.snapshots if other.is_wanted and not other.is_start]
+        if record.is_start and wanted:
+            same_kind = [other for other in same_kind if other not in wanted[-1].ancestors] or same_kind
         limit = MAX_STARTS if record.is_start else MAX_SNAPSHOTS
         oldest = same_kind[0]
         if len(same_kind) > limit and oldest not in needed:
@@ -282,7 +288,7 @@ class CachedRun(ColdRun):
         position = self._turn_start(wanted_at - _STEPS_BACK[last_step.refusals])
         if not self._is_worth_snapshot(position, is_wanted=is_wanted):
             return
-        refusal = self._take_snapshot(position, is_start=is_start)
+        refusal = self._take_snapshot(position, is_start=is_start, is_wanted=is_wanted)
         if refusal is not None:
             last_step.refusals += 1
             if is_start:
@@ -301,7 +307,7 @@ class CachedRun(ColdRun):
         saved_calls = sum(step.calls for step in self._steps[self._executed : position])
         return saved_calls >= MIN_CALLS and len(self._base_and_ancestors()) <= MAX_SNAPSHOTS
 
-    def _take_snapshot(self, position: int, *, is_start: bool) -> NotCopied | None:
+    def _take_snapshot(self, position: int, *, is_start: bool, is_wanted: bool) -> NotCopied | None:
         """Catch up to `position`, freeze the processes and park there. Return the tracer's refusal, if any."""
         ancestors = self._base_and_ancestors()
         self._catch_up(position)
@@ -312,7 +318,8 @@ class CachedRun(ColdRun):
         snapshot = self._connection.freeze(list(self._disks.values()))
         if isinstance(snapshot, NotCopied):
             return snapshot
-        record = _SnapshotRecord(self._steps[:position], snapshot, self._disks, self._running, is_start, ancestors)
+        steps = self._steps[:position]
+        record = _SnapshotRecord(steps, snapshot, self._disks, self._running, is_start, is_wanted, ancestors)
         # The disks and machines belong to the snapshot now.
         self._disks = {}
         self._running = {}

@@ -10,6 +10,7 @@ from typing import Final
 import msgspec
 
 from simharness.processes.shared.interactions import INTERACTION
+from simharness.simulator.checks.histories.operations import STATUS_EVENT
 from simharness.simulator.hosts.external import WORKLOAD_FAILED
 
 TEST_PEER: Final = "test"
@@ -41,12 +42,25 @@ FAULTS_BEGAN: Final = "FaultsBegan"
 - `has_leader`, if the block has a function that names the leader.
 - `max_corrupted`, if the block sets it.
 - `workload`, if the clients of a workload run in the block: its `seconds` in nanoseconds, or 0 if the search may choose.
+
+A block with a workload also has these:
+
+- `members`: the peers that the clients connect to.
+- `subject`: the service whose replicas they are, or an empty string.
+- `actions`: the names of the operator actions that the block allows.
+- `available_ns` and `expendable`, if the test claims availability: the limit, and the peers of `despite`.
 """
 LEADER_NAMED: Final = "LeaderNamed"
-"""The function of a `world.faults` block, or a client's `is_leader`, has named a new `leader`.
+"""The function of a `world.faults` block, or a poll of a workload, has named a new `leader`.
 
-It is None if the previous leader has denied its role.
+It is None if the previous leader has denied its role. A sharded system adds the `group`.
 """
+MEMBERS_AGREE: Final = "MembersAgree"
+"""The members that answer their polls have begun or ceased to `agree` on their leaders."""
+ACTION_ENDED: Final = "ActionEnded"
+"""The action `name` at `peer`, which began at `due_ns`, has an `outcome`. Unless it is done, `error` says why."""
+RULES_JUDGED: Final = "RulesJudged"
+"""A workload has broken no rule. `rules` says for each whether it had something to judge."""
 WORKLOAD_ENDED: Final = "WorkloadEnded"
 """The body of a `world.faults` block has ended. The block stays open for background work and recoveries."""
 FAULTS_ENDED: Final = "FaultsEnded"
@@ -86,6 +100,15 @@ Subclasses do not count, because client libraries derive their own errors from t
 """
 
 
+class ActionOutcome(StrEnum):
+    """How an operator action has ended."""
+
+    DONE = "done"
+    REFUSED = "refused"
+    UNKNOWN = "unknown"
+    """It has failed or timed out, and may have had an effect."""
+
+
 class Rejection(StrEnum):
     """Why a test stops without a verdict."""
 
@@ -118,6 +141,10 @@ def is_test_event(kind: str) -> bool:
         SERVICE_READY,
         FAULTS_BEGAN,
         LEADER_NAMED,
+        STATUS_EVENT,
+        MEMBERS_AGREE,
+        ACTION_ENDED,
+        RULES_JUDGED,
         WORKLOAD_ENDED,
         FAULTS_ENDED,
         WORKLOAD_FAILED,

@@ -68,19 +68,19 @@ class Hits(msgspec.Struct, kw_only=True):
                 self.kinds.setdefault(fault.kind, KindHits())
         faults = [fault for fault in effects.effective if not fault.is_end(scenario)]
         for fault in faults:
-            self._add_hit(fault, _targets_of(fault, scenario), _leader_at(fault.at_ns, effects.leaders))
+            self._add_hit(fault, _targets_of(fault, scenario), _leaders_at(fault.at_ns, effects.leaders))
         counts = [sum(fault.at_ns in block for fault in faults) for block in effects.blocks]
         self.by_block = [total + count for total, count in zip_longest(self.by_block, counts, fillvalue=0)]
         if effects.leaders:
             self.leader = self.leader or Leadership()
             self.leader.examples += 1
-            self.leader.changes += len(effects.leaders) - 1
+            self.leader.changes += len(effects.leaders) - len({change.group for change in effects.leaders})
             self.leader.is_guess |= any(change.is_guess for change in effects.leaders)
 
-    def _add_hit(self, fault: Mutation, targets: Collection[str], leader: str | None) -> None:
+    def _add_hit(self, fault: Mutation, targets: Collection[str], leaders: Collection[str]) -> None:
         hits = self.kinds[fault.kind]
         hits.total += 1
-        hits.on_leader += leader in targets
+        hits.on_leader += any(leader in targets for leader in leaders)
         for target in targets:
             hits.by_target[target] = hits.by_target.get(target, 0) + 1
 
@@ -175,8 +175,8 @@ def _aim_of(fault: Mutation) -> Sequence[str]:
     return () if target is None else (target,)
 
 
-def _leader_at(at_ns: int, leaders: Sequence[LeaderChange]) -> str | None:
-    return next((change.peer for change in reversed(leaders) if change.at_ns <= at_ns), None)
+def _leaders_at(at_ns: int, leaders: Sequence[LeaderChange]) -> Collection[str]:
+    return {change.group: change.peer for change in leaders if change.at_ns <= at_ns}.values()
 
 
 def _most_first(counts: Mapping[str, int]) -> dict[str, int]:

@@ -273,7 +273,7 @@ def _goals_of_custom_faults(faults: Iterable[Mutation], run: Run) -> Goals:
     """Return whether each of the user's fault classes had an effect, so that no other fault can hide an idle one."""
     goals: Goals = {}
     for fault in faults:
-        if isinstance(fault, CustomFault):
+        if isinstance(fault, CustomFault) and fault.must_have_effect:
             has_effect = any(event.event == fault.applied_event() for event in run.trace.of_kind(FAULT_APPLIED))
             add_goals(goals, {Goal(GoalKind.CUSTOM_EFFECT, fault.kind): has_effect})
     return goals

@@ -20,6 +20,8 @@ class LeaderChange(NamedTuple):
     at_ns: int
     peer: str
     is_guess: bool
+    group: str = ""
+    """The shard that it leads, if the system has several."""
 
 
 class Effects(Evidence):

@@ -8,12 +8,12 @@ from msgspec.structs import replace
 from simharness.search.draws._hypothesis import Draws, draw_seeded
 from simharness.search.example.simulation import Simulation
 from simharness.search.nemesis.minority import Minority
-from simharness.search.nemesis.plans import Cue, Incident, Plan, Role, Step, Window
+from simharness.search.nemesis.plans import HALTS, Cue, Incident, Plan, Role, Step, Window
 from simharness.search.nemesis.subject import Moment, Subject
-from simharness.search.nemesis.targets import Situation, faults_of_step, peers_in_role
+from simharness.search.nemesis.targets import Situation, action_of_step, faults_of_step, peers_in_role
 from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.network import Cut, Heal, OneWayCut, Partition
-from simharness.simulator.scenario.faults.peers import PeerKill, PeerStop, ProcessExit, Restart
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerStop, ProcessExit, ProcessSignal, Restart
 from simharness.simulator.scenario.mutations import Mutation, PeerMutation, kind_of
 from simharness.support.units import NS_PER_MS
 
@@ -32,6 +32,8 @@ class StepInjector:
         """The steps of incidents that were not left out."""
         self.over_ns = 0
         """When the last of those steps ends."""
+        self.outages_over_ns = 0
+        """When the last of their crashes, pauses and cuts ends."""
         self._heal_ns = 0
         """When the latest cut ends."""
         self._background_heal_ns = 0
@@ -42,6 +44,7 @@ class StepInjector:
         """When the latest step of each kind and target ends."""
         self._restart_ns_by_peer: dict[str, int] = {}
         """When each peer that the plan has stopped starts again."""
+        self._upgraded: list[str] = []
         self._restarting: list[str] = []
         """The peers in `_restart_ns_by_peer` that `take_restarted` has not returned yet."""
 
@@ -72,35 +75,51 @@ class StepInjector:
 
     def _inject_step(self, step: Step, moment: Moment, previous_target: tuple[str, ...]) -> tuple[str, ...]:
         subject = self._subject
-        situation = Situation(subject.servers, subject.leader, previous_target, moment.actor, moment.receiver)
         at_ns = self._run.now_ns + step.delay_ms * NS_PER_MS
         end_ns = at_ns + step.duration_ms * NS_PER_MS
 
         def resolve(draws: Draws) -> tuple[tuple[str, ...], list[Mutation]]:
+            situation = self._situation(step, moment, previous_target, draws)
             # The first corruption may use up the limit, and the roles of a plan mostly name the leader.
             role = draws.pick((step.role, Role.FOLLOWER)) if step.kind == DiskCorruption.kind else step.role
             target = peers_in_role(role, situation, self._window.state, draws)
+            if step.action:
+                action = action_of_step(step, target, at_ns, self._window, draws)
+                return action.peers_hit(), [action]
             return target, faults_of_step(step, target, at_ns, situation, self._window, draws)
 
         resolved = draw_seeded(resolve, str(step.seed))
         if resolved is None:
             return previous_target  # a filter in one of the user's strategies has rejected the draw
         target, faults = resolved
-        if at_ns < self._ends_ns.get((step.kind, target), 0):
+        if at_ns < self._ends_ns.get((step.action or step.kind, target), 0):
             return target  # it still has this fault
         if subject.has_backlog_of(step.kind) or (step.kind in _CUTS and at_ns < self._background_heal_ns):
             return target
         if step.kind in _CUTS and not self._incident_has_cut:
             self._ends_ns = {key: ends_ns for key, ends_ns in self._ends_ns.items() if key[0] not in _CUTS}
-        self._ends_ns[step.kind, target] = end_ns
+        self._ends_ns[step.action or step.kind, target] = end_ns
         self.steps_taken += 1
         self.over_ns = max(self.over_ns, end_ns)
         for fault in faults:
+            if isinstance(fault, (Cut, *HALTS)):
+                self.outages_over_ns = max(self.outages_over_ns, end_ns)
             if isinstance(fault, Cut):
                 self._inject_cut(fault, end_ns, moment)
             else:
                 self._inject_fault(fault, end_ns, moment)
         return target
+
+    def _situation(self, step: Step, moment: Moment, previous_target: tuple[str, ...], draws: Draws) -> Situation:
+        """Return who has which role. In a sharded system, a step stays in the group of its cue or of the previous step."""
+        subject = self._subject
+        situation = Situation(subject.servers, subject.leader, previous_target, moment.actor, moment.receiver)
+        if shards := [shard for shard in subject.shards if len(shard.members) > 1] or list(subject.shards):
+            is_sequel = step.delay_ms > 0 or step.role is Role.PREVIOUS
+            near = {moment.actor, *(previous_target if is_sequel else ())}
+            shard = draws.pick([shard for shard in shards if not near.isdisjoint(shard.members)] or shards)
+            situation = situation._replace(leader=shard.leader, shard=shard.members)
+        return situation._replace(expendable=self._window.expendable)
 
     def _repairs(self, fault: Mutation, end_ns: int) -> list[Mutation]:
         allowed_ends = self._window.allowed_ends
@@ -124,10 +143,9 @@ class StepInjector:
 
     def _inject_fault(self, fault: Mutation, end_ns: int, moment: Moment) -> None:
         """Inject a fault with its repairs, unless the plan has stopped its peer."""
-        if isinstance(fault, DiskCorruption):
-            fault = replace(fault, peer=self._window.corrupted.redirect(fault.peer))
-            if fault.peer not in self._window.state.exposed:
-                return  # an earlier window has used up the limit
+        if (redirected := self._redirect(fault)) is None:
+            return
+        fault = redirected
         peer = fault.peers_hit()[0] if isinstance(fault, PeerMutation | Restart) else None
         running = self._running_peers(fault.at_ns)
         if peer is not None and peer not in running:
@@ -138,6 +156,8 @@ class StepInjector:
             if ProcessExit.kind not in self._window.allowed.kinds:
                 return
             fault = ProcessExit(at_ns=fault.at_ns, peer=peer)  # unlike a power cut, it keeps unsynced data
+        if isinstance(fault, ProcessSignal) and fault.changes_program:
+            self._upgraded.append(fault.peer)
         repairs = self._repairs(fault, end_ns)
         for mutation in (fault, *repairs):
             self._subject.inject(mutation, moment.trigger)
@@ -145,6 +165,17 @@ class StepInjector:
             is_for_good = isinstance(fault, PeerStop) and not repairs
             self._restart_ns_by_peer[peer] = self._window.last_ns if is_for_good else end_ns
             self._restarting.append(peer)
+
+    def _redirect(self, fault: Mutation) -> Mutation | None:
+        """Move a corruption or an upgrade to a peer that can have it. Return None if there is none."""
+        if isinstance(fault, DiskCorruption):
+            peer = self._window.corrupted.redirect(fault.peer)
+            # An earlier window may have used up the limit on a peer that this one spares.
+            return replace(fault, peer=peer) if peer in self._window.state.exposed else None
+        if isinstance(fault, ProcessSignal) and fault.changes_program:
+            outdated = [peer for peer in (fault.peer, *self._window.outdated) if peer in self._window.outdated]
+            return next((replace(fault, peer=peer) for peer in outdated if peer not in self._upgraded), None)
+        return fault
 
     def _running_peers(self, at_ns: int) -> list[str]:
         state = self._window.state

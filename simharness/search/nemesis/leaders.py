@@ -23,7 +23,9 @@ class Leaders:
 
     def __init__(self, changes: list[LeaderChange]) -> None:
         self._changes = changes
-        self._changes_taken = 1  # the first leader replaces none
+        self.by_group: dict[str, str] = {}
+        """The latest leader of each group. A system without shards has the group "", once it has had a leader."""
+        self._successor: str | None = None
         self._heard_ns: dict[tuple[str, str], int] = {}
         """For each receiver and sender, the time of the latest delivery."""
         self._starters: deque[str] = deque(maxlen=_RECENT)
@@ -37,17 +39,21 @@ class Leaders:
 
     def take_successor(self) -> str | None:
         """Return the leader if it has replaced another one since the previous call."""
-        has_changed = len(self._changes) > self._changes_taken
-        self._changes_taken = max(1, len(self._changes))
-        return self.current if has_changed else None
+        successor = self._successor
+        self._successor = None
+        return successor
 
-    def _is_new(self, peer: str) -> bool:
-        return not self._changes or self._changes[-1].peer != peer
+    def _add(self, change: LeaderChange) -> None:
+        previous = self.by_group.get(change.group)
+        if previous != change.peer:
+            self._changes.append(change)
+            self.by_group[change.group] = change.peer
+            self._successor = self._successor if previous is None else change.peer
 
-    def name(self, peer: str | None, at_ns: int) -> None:
+    def name(self, peer: str | None, at_ns: int, group: str = "") -> None:
         """Take an answer of the user's function. None means that it knows no leader."""
-        if peer is not None and self._is_new(peer):
-            self._changes.append(LeaderChange(at_ns, peer, is_guess=False))
+        if peer is not None:
+            self._add(LeaderChange(at_ns, peer, is_guess=False, group=group))
 
     def guess(self, source: str, target: str, sent_at_ns: int, at_ns: int) -> None:
         """Take a message that was delivered from one server to another."""
@@ -56,7 +62,7 @@ class Leaders:
         if heard_ns is not None and sent_at_ns - heard_ns <= _ANSWER_NS:
             return
         self._starters.append(source)
-        if self._is_new(source) and self._starters.count(source) >= _NEEDED:
+        if self._starters.count(source) >= _NEEDED:
             # A peer that was paused reads its messages late, so their times may go back.
             change_ns = max([at_ns, *[change.at_ns for change in self._changes[-1:]]])
-            self._changes.append(LeaderChange(change_ns, source, is_guess=True))
+            self._add(LeaderChange(change_ns, source, is_guess=True))

@@ -131,20 +131,30 @@ class _Execution:
         self._subject = subject
         self._injector = StepInjector(plan, window, run, subject)
         start_ns = window.start_ns + plan.start_ms * NS_PER_MS
-        self._tracks = [_Track(incidents, window, start_ns) for incidents in (plan.incidents, plan.noise) if incidents]
+        series = (plan.incidents, plan.noise, plan.actions)
+        self._tracks = [_Track(incidents, window, start_ns) for incidents in series if incidents]
+        self._awaits_agreement = plan.awaits_agreement
         if subject.is_working:
             until_start_ms = max(0, window.start_ns - run.now_ns) // NS_PER_MS
             background = [step._replace(delay_ms=until_start_ms) for step in plan.background]
-            self._tracks[0].previous_target = self._injector.inject_background(background)
+            target = self._injector.inject_background(background)
+            for track in self._tracks[:1]:
+                track.previous_target = target
 
     @property
     def _is_over(self) -> bool:
         max_steps = self.window.max_steps if self._subject.is_working else _MAX_STEPS_WITHOUT_WORK
-        return self._injector.steps_taken >= max_steps or self._run.now_ns >= self.window.last_ns
+        return not self._tracks or self._injector.steps_taken >= max_steps or self._run.now_ns >= self.window.last_ns
 
     @property
     def _rests_until_ns(self) -> int:
-        """The time before which no incident begins, unless the system serves again. 0 if it does serve."""
+        """The time before which no incident begins, unless the system recovers. 0 if it has recovered."""
+        if (
+            self._awaits_agreement
+            and not self._subject.members_agree
+            and self._injector.outages_over_ns < self._run.now_ns
+        ):
+            return self.window.last_ns
         failover_ns = self.window.failover_ms * NS_PER_MS
         served_ns = max(self.window.start_ns, self._subject.served_ns)
         if not failover_ns or self._run.now_ns - served_ns < _FAILOVERS_UNTIL_STARVED * failover_ns:

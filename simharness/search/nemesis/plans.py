@@ -36,6 +36,7 @@ from simharness.simulator.plugins.fault_classes import ENDS, fault_class
 from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.network import Cut
 from simharness.simulator.scenario.faults.peers import PeerPause, PeerStop, Restart
+from simharness.simulator.scenario.mutations import PeerMutation
 from simharness.support.units import NS_PER_MS, U63_MAX
 
 
@@ -53,6 +54,8 @@ class Role(Enum):
     ALL = auto()
     PREVIOUS = auto()
     """The target of the previous step."""
+    EXPENDABLE = auto()
+    """The peers without which the test claims to stay available."""
     ACTOR = auto()
     """The peer that gave the cue: it sent the message, recorded the event, restarted or became the leader."""
     RECEIVER = auto()
@@ -71,6 +74,8 @@ class Cue(Enum):
     LEADER_CHANGE = auto()
     RESTART = auto()
     """A peer is back, and has yet to recover."""
+    ACTION = auto()
+    """An operator action has ended."""
     EVENT = auto()
     """An event that the test has named with `sim.after_events`."""
 
@@ -87,6 +92,8 @@ class Step(NamedTuple):
     """Seeds the choices that depend on the run, such as which follower is hit. Repetitions make the same choices."""
     max_delay_ms: int = 0
     """If set, a limit on the delays that the fault causes, such as that of each sync."""
+    action: str = ""
+    """If set, the step is this entry of `Window.actions`."""
 
 
 class Incident(NamedTuple):
@@ -121,6 +128,10 @@ class Plan(NamedTuple):
     """A second series, which runs beside `incidents`."""
     keeps_power_of_majority: bool = False
     """Whether only a minority may lose unsynced data. Otherwise the bug of a total power cut could hide the others."""
+    actions: tuple[Incident, ...] = ()
+    """A third series, of operator actions."""
+    awaits_agreement: bool = False
+    """Whether it rests after an outage until the members agree on their leaders. Further faults might repair a lasting split."""
 
 
 class Window(NamedTuple):
@@ -162,6 +173,16 @@ class Window(NamedTuple):
     """Limits the peers whose files are corrupted. The windows of a run share it, because the damage stays."""
     services_with_power_loss: Mapping[str, str] = MappingProxyType({})
     """The service of each peer that loses unsynced data in a restart."""
+    actions: Mapping[str, PeerMutation] = MappingProxyType({})
+    """If the window is dense: a fault for each operator action, without its time and its peer."""
+    operated: tuple[str, ...] = ()
+    """The peers at which actions run."""
+    outdated: tuple[str, ...] = ()
+    """The peers that can be upgraded."""
+    is_quiet: bool = False
+    """Whether the long outage is the only fault."""
+    expendable: tuple[str, ...] = ()
+    """As in `Role`."""
 
     @property
     def fault_kinds(self) -> list[str]:

@@ -27,6 +27,13 @@ class Moment(NamedTuple):
     """The event that a saved fault should follow, if that is a better reference than the time."""
 
 
+class Shard(NamedTuple):
+    """One group of a sharded system."""
+
+    leader: str
+    members: tuple[str, ...]
+
+
 class Subject(Protocol):
     """The system under test, as the nemesis sees it."""
 
@@ -41,6 +48,14 @@ class Subject(Protocol):
     @property
     def leader(self) -> str | None:
         """The latest known or guessed leader."""
+
+    @property
+    def shards(self) -> Sequence[Shard]:
+        """The groups, if the system has several. Each has its own leader."""
+
+    @property
+    def members_agree(self) -> bool:
+        """Whether the members agree on their leaders, as far as a workload's polls show."""
 
     @property
     def is_working(self) -> bool:

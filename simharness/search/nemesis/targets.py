@@ -34,6 +34,9 @@ class Situation(NamedTuple):
     actor: str | None
     receiver: str | None
     """As in `Role`. None if the cue has no such peer."""
+    shard: tuple[str, ...] = ()
+    """In a sharded system, the members of the leader's group."""
+    expendable: tuple[str, ...] = ()
 
 
 class _Reach(Enum):
@@ -48,12 +51,15 @@ class _Reach(Enum):
 
 
 _REACHES: Final = (*(_Reach.SERVERS,) * 5, _Reach.ONE_SERVER, _Reach.ONE_SERVER, _Reach.EVERYONE)
+_REACHES_IN_SHARD: Final = (*_REACHES, *(_Reach.ONE_SERVER,) * 4)
+"""The members of a shard also hear of each other through the other shards, so single links matter more."""
 
 
 def peers_in_role(role: Role, situation: Situation, state: FaultState, draws: Draws) -> tuple[str, ...]:
     """Return the peers that have a role and that faults may hit. If there is none, return the nearest substitute."""
     members = [peer for peer in situation.servers if peer in state.exposed] or list(state.exposed)
     followers = draws.shuffled([peer for peer in members if peer != situation.leader])
+    followers.sort(key=lambda peer: peer not in situation.shard)
     leader = [peer for peer in members if peer == situation.leader]
     ends_of_cue = [peer for peer in (situation.actor, situation.receiver) if peer in state.exposed]
     others = [peer for peer in (*followers, *leader) if peer != situation.actor]
@@ -66,6 +72,7 @@ def peers_in_role(role: Role, situation: Situation, state: FaultState, draws: Dr
         Role.MAJORITY: either_side[: len(members) // 2 + 1],
         Role.ALL: members,
         Role.PREVIOUS: situation.previous,
+        Role.EXPENDABLE: situation.expendable,
         Role.ACTOR: ends_of_cue[:1],
         Role.RECEIVER: [peer for peer in ends_of_cue if peer == situation.receiver] or others[:1],
     }
@@ -102,6 +109,12 @@ def faults_of_step(
     return [fault]  # it hits a relay or a kind of message, which have no roles
 
 
+def action_of_step(step: Step, target: Sequence[str], at_ns: int, window: Window, draws: Draws) -> Mutation:
+    """Return the action of a step, at one of its targets if that is a member."""
+    peer = draws.pick([peer for peer in target if peer in window.operated] or window.operated)
+    return replace(window.actions[step.action].with_duration(step.duration_ms * NS_PER_MS), at_ns=at_ns, peer=peer)
+
+
 def _other_end(peer: str, situation: Situation) -> str | None:
     """Return the other end of the message that gave the cue, if `peer` is one of its ends."""
     if peer == situation.actor:
@@ -113,13 +126,13 @@ def _far_side(near: Sequence[str], situation: Situation, state: FaultState, draw
     """Draw the peers from which a network fault separates `near`."""
     everyone = tuple([peer for peer in state.peers if peer not in near])
     servers = tuple([peer for peer in everyone if peer in situation.servers])
-    reach = draws.pick(_REACHES)
+    reach = draws.pick(_REACHES_IN_SHARD if situation.shard else _REACHES)
     if reach is _Reach.EVERYONE or not servers:
         return everyone
     if reach is _Reach.SERVERS:
         return servers
     ends_of_cue = [peer for peer in (situation.actor, situation.receiver) if peer in servers]
-    return (draws.pick(ends_of_cue or servers),)
+    return (draws.pick(ends_of_cue or [peer for peer in servers if peer in situation.shard] or servers),)
 
 
 def _aim_cut(

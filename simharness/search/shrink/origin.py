@@ -27,7 +27,7 @@ Choices = tuple[Any, ...]
 
 
 class Provenance(Struct, frozen=True, kw_only=True):
-    """The stored origin of a known failure, for comparison with an edited test. A service test needs only `choices`."""
+    """The stored origin of a known failure, for comparison with an edited test. A service test needs only two fields."""
 
     choices: str
     """The encoded choices of the base scenario."""
@@ -44,6 +44,8 @@ class Provenance(Struct, frozen=True, kw_only=True):
     """`duration_ns` of the base, then `max_duration_ms` and `quiet_ms` of the property."""
     quiet_from_ns: int | None = None
     """The start of the final phase without faults, if there was one."""
+    settings: dict[str, str] = {}
+    """The encoded choices of each setting of a service that is not at its default."""
 
 
 def fingerprint(value: object) -> str:
@@ -69,6 +71,16 @@ class Origin:
     def rule_steps(self) -> int:
         """How many of the steps call a rule. The others only check invariants."""
         return 0
+
+    @property
+    def drawn_settings(self) -> int:
+        """How many settings of services are not at their defaults."""
+        return 0
+
+    def with_default_settings(self, scenario: Scenario) -> Iterator["Candidate"]:
+        """Yield candidates in which some settings are back at their defaults."""
+        del scenario
+        return iter(())
 
     def start(self, scenario: Scenario) -> Scenario:
         """Return the scenario from which shrinking starts."""

@@ -98,7 +98,7 @@ def _may_repair(mutations: Sequence[Mutation | Triggered], index: int, start: in
 def _is_certain_end(possible_end: Mutation | Triggered, fault: Mutation | Triggered, scenario: Scenario) -> bool:
     # A process may still be running after a signal. The restart then has no effect, and a later
     # restart ends the fault.
-    if type(mutation_of(fault)) is ProcessSignal:
+    if isinstance(mutation_of(fault), ProcessSignal):
         return False
     return timing_of(possible_end).trigger == timing_of(fault).trigger and mutation_of(possible_end).is_end(scenario)
 

@@ -240,6 +240,7 @@ class Shrinker:
     def _refinement_passes(self) -> list[_Pass]:
         """Return the passes that simplify the remaining faults and steps."""
         return [
+            lambda: self.best.origin.with_default_settings(self.best.scenario),
             self._as_pass(passes.without_spare_ends),
             self._as_pass(lambda scenario: self.best.origin.narrower(scenario)),  # noqa: PLW0108  # the origin changes
             self._as_pass(lambda scenario: self.best.origin.milder(scenario)),  # noqa: PLW0108  # the origin changes

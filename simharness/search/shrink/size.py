@@ -23,6 +23,7 @@ class Size(NamedTuple):
     random_faults: int
     """Ranks above `mutations`, so that one random fault may be replaced with many single ones."""
     mutations: int
+    drawn_settings: int
     steps: int
     rule_steps: int
     mutation_magnitudes: int
@@ -52,6 +53,7 @@ def measure(candidate: Candidate) -> Size:
         peers=len(scenario.peers),
         random_faults=count_random_faults(scenario),
         mutations=len(mutations),
+        drawn_settings=origin.drawn_settings,
         steps=len(origin.steps),
         rule_steps=origin.rule_steps,
         mutation_magnitudes=sum(mutation_of(entry).magnitude() for entry in mutations),

@@ -7,6 +7,7 @@ The result only sets the length of later faults.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
+from operator import attrgetter
 from typing import Any
 
 from simharness.processes.shared.service_events import FAULTS_BEGAN, LEADER_NAMED, TEST_PEER
@@ -50,7 +51,11 @@ def outline_of_workload(effects: Effects, cluster: Sequence[str]) -> WorkloadOut
     slowest_call_ns = max(
         _call_times_ns(record for record in events if record.virtual_time_ns >= block.virtual_time_ns)
     )
-    return WorkloadOutline(block.event["workload"], slowest_call_ns, changes[-1].peer if changes and cluster else None)
+    leader = changes[-1].peer if changes and cluster else None
+    fields = block.event
+    return WorkloadOutline(
+        fields["workload"], slowest_call_ns, leader, fields["subject"], fields.get("available_ns", 0)
+    )
 
 
 def failovers_ns(effects: Effects, cluster: Sequence[str]) -> Iterator[int]:
@@ -60,12 +65,12 @@ def failovers_ns(effects: Effects, cluster: Sequence[str]) -> Iterator[int]:
         record.virtual_time_ns for record in _events_of_test(effects) if writes.is_acknowledged_by(record.event)
     ]
     changes = _leader_changes(effects, cluster)
-    for old, new in pairwise(changes):
+    for old, new in pairwise(sorted(changes, key=attrgetter("group"))):
         starts_ns = [
             start_ns for start_ns, end_ns in _outages_of(old.peer, effects.mutations) if start_ns < new.at_ns < end_ns
         ]
         served_ns = next((at_ns for at_ns in writes_ns if at_ns >= new.at_ns), None) if new.is_guess else new.at_ns
-        if starts_ns and served_ns is not None:
+        if old.group == new.group and starts_ns and served_ns is not None:
             yield served_ns - min(starts_ns)
 
 
@@ -91,7 +96,7 @@ def _leader_changes(effects: Effects, cluster: Sequence[str]) -> list[LeaderChan
     leaders = Leaders(changes)
     for record in _events_of_test(effects):
         if record.event["kind"] == LEADER_NAMED:
-            leaders.name(record.event["leader"], record.virtual_time_ns)
+            leaders.name(record.event["leader"], record.virtual_time_ns, record.event.get("group", ""))
     if not changes:
         for delivery in effects.deliveries:
             if delivery.source in cluster and delivery.target in cluster:

@@ -14,6 +14,7 @@ from enum import Enum
 from simharness.processes.shared.interactions import Site
 from simharness.services.faults.fault_variant import FaultVariant
 from simharness.services.faults.history import History, SearchLog
+from simharness.services.reach import Reach
 
 
 class EntryStatus(Enum):
@@ -81,6 +82,7 @@ class FaultList:
     """How many of those plans came after minutes of work."""
     failover_ms: int = 0
     """The failover that the examples of a workload have shown, or 0 for none."""
+    reach: Reach = field(default_factory=Reach)
     has_block: bool = False
     """Whether an example has entered a `world.faults` block."""
     shared_starts: set[str] = field(default_factory=set)

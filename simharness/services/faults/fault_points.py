@@ -35,6 +35,7 @@ from simharness.services.faults.clusters import cluster_of, isolations
 from simharness.services.faults.failovers import failovers_ns, outline_of_workload
 from simharness.services.faults.planned_example import FaultPoint, Findings, Outline, PlannedExample, PlannedFault
 from simharness.services.faults.variant_faults import LISTED_KINDS, faults_for, peers_with_power_loss, variants_at
+from simharness.services.reach import reach_of
 from simharness.services.shared.service_table import table_of
 from simharness.simulator.engine.records import EventRecord, MutationRecord
 from simharness.simulator.run import Run
@@ -84,6 +85,7 @@ def read_findings(planned: PlannedExample, run: Run, effects: Effects, without_f
     if planned.outline.workload is not None:
         findings.failovers_ns = list(failovers_ns(effects, planned.outline.cluster))
     _add_outage_summary(findings, run)
+    findings.reach = reach_of(run)
     return findings
 
 

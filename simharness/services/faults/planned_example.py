@@ -15,6 +15,7 @@ import msgspec
 from simharness.processes.shared.interactions import Interaction
 from simharness.processes.shared.service_events import VisitedLine
 from simharness.services.faults.fault_variant import FaultVariant
+from simharness.services.reach import Reach
 from simharness.services.shared.service_table import ConsistencyTrial, WorkloadPace
 from simharness.support.units import NS_PER_S
 
@@ -62,6 +63,9 @@ class WorkloadOutline(NamedTuple):
     slowest_call_ns: int = 0
     leader: str | None = None
     """The known or guessed leader, if the members form a cluster."""
+    subject: str = ""
+    available_ns: int = 0
+    """These two are as in `FaultsBegan`."""
 
 
 class Outline(NamedTuple):
@@ -95,12 +99,14 @@ class PlanChoices(NamedTuple):
     """The duration of an outage in the background, or 0 for none."""
     search_seed: int = 0
     """Decides which kinds share a turn."""
+    is_quiet: bool = False
+    """Whether the long outage is the only fault, so that a claim of availability applies to it."""
 
 
 class PlannedExample(msgspec.Struct, frozen=True, omit_defaults=True):
     """The recipe for one example. It produces the same run in any process.
 
-    To repeat a baseline, an example copies the baseline's `draw_seed`, `is_simplest` and `start`.
+    To repeat a baseline, an example copies the baseline's `draw_seed`, `is_simplest`, `start` and `settings_seed`.
     """
 
     own_seed: str
@@ -112,6 +118,10 @@ class PlannedExample(msgspec.Struct, frozen=True, omit_defaults=True):
     start: str = ""
     """Seeds the startup of the services, so examples with the same value can share a snapshot. If it
     is empty, the startup seed is drawn together with the arguments."""
+    settings_seed: str = ""
+    """Seeds the settings of the services, unless `is_simplest` keeps their defaults."""
+    subject: str = ""
+    """The service whose preset draws its thresholds too, if any."""
     faults: tuple[PlannedFault, ...] = ()
     """The last fault is the one under test. An earlier fault is needed to reach its fault point."""
     isolation: Isolation | None = None
@@ -166,3 +176,4 @@ class Findings(msgspec.Struct, kw_only=True, omit_defaults=True):
     can_lose_power: list[str] = []
     has_lost_power: dict[str, bool] = {}
     longest_outage_ns: int = 0
+    reach: Reach = msgspec.field(default_factory=Reach)

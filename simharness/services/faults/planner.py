@@ -38,6 +38,8 @@ _EXAMPLES_PER_LAG_STEP: Final = 4
 _FIRST_START_EXAMPLES: Final = 16
 """How many examples reuse the first example's start. After that, the start changes whenever the
 number of examples doubles."""
+_EXAMPLES_PER_SETTINGS: Final = 4
+"""With shared starts, this many examples have the same drawn settings. Other settings need another start."""
 
 
 class Planner(ABC):
@@ -98,6 +100,7 @@ class Planner(ABC):
         if not findings.is_rejected:
             fault_list.examples += 1
             fault_list.examples_with_effect += findings.has_effect
+            fault_list.reach.add(findings.reach)
         self._enter(planned, findings, self._examples_before + fault_list.examples)
         self._plan_ahead()
 
@@ -140,7 +143,14 @@ class Planner(ABC):
             batches = max(self._planned_count - 1, 0) // _FIRST_START_EXAMPLES
             start = f"{self._seed} start {batches.bit_length()}"
         seed = f"{self._seed} {self._planned_count + 1}"
-        return PlannedExample(own_seed=seed, draw_seed=seed, is_simplest=self._planned_count == 0, start=start)
+        settings_number = self._planned_count // (_EXAMPLES_PER_SETTINGS if self._shares_starts else 1)
+        return PlannedExample(
+            own_seed=seed,
+            draw_seed=seed,
+            is_simplest=self._planned_count == 0,
+            start=start,
+            settings_seed=f"{self._seed} settings {settings_number}",
+        )
 
 
 class _Share(Enum):

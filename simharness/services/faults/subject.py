@@ -15,6 +15,7 @@ On exit, a block asks when its faults end. The search and a replay must get the 
 adds faults that are timed from `FaultsBegan` only until `WorkloadEnded`.
 """
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
@@ -29,11 +30,13 @@ from simharness.processes.shared.interactions import (
     Site,
     interaction_of,
 )
+from simharness.processes.shared.program_events import program_output
 from simharness.processes.shared.service_events import (
     FAULT_WITHOUT_EFFECT,
     FAULTS_BEGAN,
     FAULTS_ENDED,
     LEADER_NAMED,
+    MEMBERS_AGREE,
     TEST_PEER,
     WORKLOAD_ENDED,
 )
@@ -42,13 +45,15 @@ from simharness.search.faults.state import FaultState
 from simharness.search.nemesis.leaders import Leaders
 from simharness.search.nemesis.minority import Minority
 from simharness.search.nemesis.plans import Cue, Window, kinds_of_turn, turns_per_round
-from simharness.search.nemesis.subject import MessageCounts, Moment
+from simharness.search.nemesis.subject import MessageCounts, Moment, Shard
 from simharness.services.faults.block_options import faults_of_block, longest_ns
 from simharness.services.faults.failovers import Writes
 from simharness.services.faults.planned_example import Outline, PlanChoices
 from simharness.services.faults.variant_faults import IN_FLIGHT_NS, peers_with_power_loss, with_grace
+from simharness.services.shared.operator_faults import Action, Upgrade
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.service_table import pace_of, table_of
+from simharness.simulator.checks.histories.operations import STATUS_EVENT
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.fault_classes import fault_class
@@ -70,6 +75,13 @@ _SOON_AFTER_REPLY_NS: Final = 20 * NS_PER_MS
 """A dense plan that has rested goes on when a write succeeds. Its fault then depends on that reply, and not on the time."""
 _MAX_UNFINISHED: Final = 2
 """The user's own faults run one at a time, and take as long as they need. One may wait behind the one that runs."""
+_MAX_UNFINISHED_ACTIONS: Final = 4
+"""Actions run at the same time, and one at a paused member waits for its timeout."""
+_NEW_LEADER_LINE: Final = re.compile(
+    r"\b(bec[ao]m(e|ing)|entering|promot(ed|ing)|transition to|self is new)\b.{0,40}\b(leader|primary|master)\b|election won",
+    re.IGNORECASE,
+)
+"""Guesses from a member's output that it has become the leader. A poll notices that too late to aim at it."""
 _DELIVERIES_BEFORE_BLOCK: Final = 200
 """The first guess of the leader needs some earlier traffic, but not the elections during the start."""
 
@@ -92,6 +104,13 @@ class ServiceSubject:
         self.servers = outline.cluster or tuple([peer.id for peer in run.base.peers if peer.id != TEST_PEER])
         self.window: Window | None = None
         self.is_working = False
+        self.members_agree = True
+        self._members_by_group: dict[str, dict[str, None]] = {}
+        commands = {peer.id: peer.kind_config.get("command", ()) for peer in run.base.peers}
+        self._outdated = [
+            peer for peer, new in table_of(run.base).new_programs().items() if new not in commands[peer][:1]
+        ]
+        """The replicas that start with the older program."""
         self._block: Mapping[str, Any] = {}
         """The `FaultsBegan` event of the latest block."""
         self._block_count = 0
@@ -110,6 +129,13 @@ class ServiceSubject:
         """The latest known or guessed leader."""
         return self._leaders.current
 
+    @property
+    def shards(self) -> list[Shard]:
+        """The groups that have had a leader, if there are several."""
+        leaders = self._leaders.by_group
+        shards = [Shard(leader, tuple(self._members_by_group.get(group, ()))) for group, leader in leaders.items()]
+        return shards if len(shards) > 1 else []
+
     def advance_once(self, limit_ns: int) -> list[Moment]:
         """Run one instant, so that a fault can come right after its message."""
         run = self._run
@@ -126,12 +152,25 @@ class ServiceSubject:
         kind = record.event["kind"]
         if (visit := interaction_of(record.event)) is not None:
             yield from self._moments_of(visit)
-        elif record.host_id != TEST_PEER:
-            return
-        elif kind == FAULTS_BEGAN:
+        elif record.host_id == TEST_PEER:
+            self._follow_test(record)
+            if kind == FAULT_APPLIED and record.event["fault"] == Action.kind:
+                yield Moment(Cue.ACTION, record.event["peer"])
+        elif self._choices.failover_ms and _NEW_LEADER_LINE.search(program_output(record.event) or ""):
+            yield Moment(Cue.LEADER_CHANGE, record.host_id)
+
+    def _follow_test(self, record: EventRecord) -> None:
+        kind = record.event["kind"]
+        if kind == FAULTS_BEGAN:
             self._begin_block(record)
         elif kind == LEADER_NAMED:
-            self._leaders.name(record.event["leader"], record.virtual_time_ns)
+            self._leaders.name(record.event["leader"], record.virtual_time_ns, record.event.get("group", ""))
+        elif kind == STATUS_EVENT:
+            self._members_by_group.setdefault(record.event["status"].get("group", ""), {})[record.event["member"]] = (
+                None
+            )
+        elif kind == MEMBERS_AGREE:
+            self.members_agree = record.event["agree"]
         elif kind == WORKLOAD_ENDED:
             self.is_working = False
         elif kind == FAULTS_ENDED:
@@ -154,14 +193,15 @@ class ServiceSubject:
         # The state is never updated, since the nemesis knows which peers it has stopped.
         state = FaultState(base, kinds_of(base, self._host_kinds), block["peers"])
         kinds = tuple([kind for kind in block["faults"] if fault_class(kind).is_possible(state)])
-        if not kinds:
+        kinds = tuple([kind for kind in kinds if kind != Action.kind and (kind != Upgrade.kind or self._outdated)])
+        failover_ms = self._choices.failover_ms if "workload" in block else 0
+        if not (kinds or (failover_ms and block["actions"])):
             return
         self._corrupted.limit = block.get("max_corrupted")
         turn = self._choices.turn
-        failover_ms = self._choices.failover_ms if "workload" in block else 0
         has_listed_faults = not (self._outline.cluster or failover_ms)
         due_kinds: tuple[str, ...] = ()
-        if turn is not None and (failover_ms or turn < turns_per_round(kinds)):
+        if kinds and turn is not None and (failover_ms or turn < turns_per_round(kinds)):
             due_kinds = kinds_of_turn(kinds, turn, self._choices.search_seed, by_weight=not has_listed_faults)
         work_ns = self._outline.work_ns_of(self._block_count - 1)
         can_lose_power = peers_with_power_loss(base)
@@ -177,6 +217,7 @@ class ServiceSubject:
             due_kinds=due_kinds,
             message_sites=self._outline.sites_of(self._block_count - 1) if has_listed_faults else 0,
             corrupted=self._corrupted,
+            outdated=tuple([peer for peer in self._outdated if peer in block["peers"]]),
             services_with_power_loss={peer: name for peer, name in self._services.items() if peer in can_lose_power},
         )
         if failover_ms:
@@ -190,7 +231,12 @@ class ServiceSubject:
         last_ns = window.start_ns + work_ns
         has_own_durations = not {"duration_ms", "down_ms"}.isdisjoint(block.get("ranges", ()))
         tail_ns = failover_ms * NS_PER_MS * (_FAILOVERS_AFTER_OWN_WORK if block["workload"] else 1)
+        operated = tuple([peer for peer in block["members"] if peer in block["peers"]])
         return window._replace(
+            actions={name: Action(peer="", name=name) for name in block["actions"] if operated},
+            operated=operated,
+            is_quiet=self._choices.is_quiet,
+            expendable=tuple(block.get("expendable", ())),
             work_ns=work_ns,
             last_ns=last_ns,
             max_steps=_MIN_STEPS + work_ns // _WORK_PER_DENSE_STEP_NS,
@@ -239,8 +285,11 @@ class ServiceSubject:
                 self._leaders.guess(delivery.source, delivery.target, delivery.sent_at_ns, delivery.at_ns)
 
     def has_backlog_of(self, kind: str) -> bool:
-        """Tell whether this is a kind of the user's, and enough of those are unfinished."""
-        return len(self._unfinished) >= _MAX_UNFINISHED and issubclass(fault_class(kind), ServiceFault)
+        """Tell whether this is an action or a kind of the user's, and enough of those are unfinished."""
+        actions = sum(unfinished == Action.kind for unfinished, _ in self._unfinished)
+        if kind == Action.kind:
+            return actions >= _MAX_UNFINISHED_ACTIONS
+        return len(self._unfinished) - actions >= _MAX_UNFINISHED and issubclass(fault_class(kind), ServiceFault)
 
     def inject(self, mutation: Mutation, trigger: After | None) -> None:
         """Add a mutation that follows `trigger`, which has just occurred, or else an earlier event."""

@@ -18,7 +18,7 @@ from simharness.search.shrink.passes import FaultIndices
 from simharness.search.shrink.plan_steps import steps_of
 from simharness.search.shrink.size import SMALL_RESULT
 from simharness.services.shared.service_table import WorkloadPace, pace_of, round_ns_for, table_of, with_pace
-from simharness.simulator.checks.histories.operations import EVENT
+from simharness.simulator.checks.histories.operations import EVENT, STATUS_EVENT
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.hosts.external import WORKLOAD_FAILED
 from simharness.simulator.plugins.driver_kind import Landmarks
@@ -46,7 +46,11 @@ def landmarks_of(events: Sequence[EventRecord]) -> Landmarks:
 
     proof = [number for record in of_kind(WORKLOAD_FAILED) for number in record.event["operations"]]
     cited_ns = [record.virtual_time_ns for record in of_kind(EVENT) if record.event.get("id") in proof]
-    leaders = [(record.virtual_time_ns, record.event["leader"]) for record in of_kind(LEADER_NAMED)]
+    polls = [number for record in of_kind(WORKLOAD_FAILED) for number in record.event.get("statuses", ())]
+    cited_ns += [record.virtual_time_ns for record in of_kind(STATUS_EVENT) if record.event["id"] in polls]
+    namings = of_kind(LEADER_NAMED)
+    is_sharded = len({record.event.get("group") for record in namings}) > 1  # no peer can then take another's part
+    leaders = [] if is_sharded else [(record.virtual_time_ns, record.event["leader"]) for record in namings]
     return Landmarks(
         began_ns=max([record.virtual_time_ns for record in of_kind(FAULTS_BEGAN)], default=0),
         shown_ns=max(cited_ns, default=None),

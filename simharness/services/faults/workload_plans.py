@@ -41,6 +41,10 @@ _EXAMPLES_PER_OLD_START: Final = 8
 """After this many, the old start changes whenever their number doubles."""
 _LONG_OUTAGES_SECONDS: Final = (20, 70, 40, 15, 30)
 """These take turns. The first plan with a long outage may be the only one of its search, but should not be the most expensive."""
+_QUIET_EVERY: Final = 3
+"""If the test claims availability, one of this many plans is a single outage."""
+_QUIET_MARGIN_NS: Final = 3 * USUAL_TIMEOUT_SECONDS * NS_PER_S
+"""That outage outlasts the claim by enough for a few writes to time out."""
 
 
 class WorkloadPlans:
@@ -95,6 +99,10 @@ class WorkloadPlans:
         failover_ms = failover_ns // NS_PER_MS
         long_outage_ns = self._next_long_outage_ns() if has_long_outage else 0
         seconds = _WORK_SECONDS[min(turn, len(_WORK_SECONDS) - 1)]
+        is_quiet = bool(self._workload.available_ns) and turn % _QUIET_EVERY == 1
+        if is_quiet:
+            long_outage_ns = min(self._limit_ns, self._workload.available_ns + _QUIET_MARGIN_NS)
+            seconds = 0
         work_ns = max(seconds * NS_PER_S, long_outage_ns) + _FAILOVERS_PER_EXAMPLE * failover_ns // NS_PER_S * NS_PER_S
         is_patient = turn % _PATIENT_EVERY == _PATIENT_EVERY - 1
         pace = WorkloadPace(
@@ -106,11 +114,14 @@ class WorkloadPlans:
             self._old_count += 1
             pace = self._old_starts.setdefault(number, replace(pace, age_ns=_AGE_NS))
             planned = replace(planned, draw_seed=f"{self._baseline.draw_seed} old {number}", start=self._baseline.start)
+            planned = replace(planned, settings_seed=f"{self._baseline.settings_seed} old {number}")
             if number == 0:  # the test is known to accept the arguments of the baseline
                 planned = replace(planned, draw_seed=self._baseline.draw_seed, is_simplest=self._baseline.is_simplest)
+        long_outage_ms = long_outage_ns // NS_PER_MS
         return replace(
             planned,
-            choices=planned.choices._replace(failover_ms=failover_ms, long_outage_ms=long_outage_ns // NS_PER_MS),
+            subject=self._workload.subject,
+            choices=planned.choices._replace(failover_ms=failover_ms, long_outage_ms=long_outage_ms, is_quiet=is_quiet),
             pace=replace(pace, work_ns=0 if self._workload.work_ns else work_ns),
         )
 

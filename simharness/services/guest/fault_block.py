@@ -13,9 +13,12 @@ from simharness.processes.guest.unmocked import sleep
 from simharness.processes.shared.service_events import EVENTS_READ, FAULTS_ENDED, WORKLOAD_ENDED
 from simharness.services.guest.leader_watch import LeaderWatch
 from simharness.services.guest.peer_channel import call, record
+from simharness.services.guest.workloads.settings import WorkloadSettings
+from simharness.services.shared.operator_faults import REPLACE_MEMBER, Action
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import BLOCK_FAULTS, GetFaultTimeLeft
 from simharness.simulator.scenario.fault_arguments import checked_classes, checked_outage_ms
+from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
@@ -68,7 +71,9 @@ class FaultBlock:
     """The context manager that `World.faults` returns.
 
     Args:
-        open_block: Records `FaultsBegan`. It takes `fields` as keyword arguments.
+        open_block: Records `FaultsBegan`. It takes the kinds, and `fields` as keyword arguments.
+        kinds: The fault kinds that the test has named. Empty for the default kinds.
+        default_kinds: Those of a block without a workload.
         wait_for_services: Returns once the faults are over and all services are ready.
         linger_seconds: As for `World.faults`.
         fields: The options of the block, as fields of `FaultsBegan`.
@@ -78,12 +83,17 @@ class FaultBlock:
     def __init__(
         self,
         open_block: Callable[..., None],
+        *,
+        kinds: Sequence[str],
+        default_kinds: Sequence[str],
         wait_for_services: Callable[[], None],
         linger_seconds: float,
         fields: Mapping[str, Any],
         leader_watch: LeaderWatch | None,
     ) -> None:
         self._open_block = open_block
+        self._kinds = list(kinds or default_kinds)
+        self._allows_actions = not kinds or Action.kind in kinds
         self._wait_for_services = wait_for_services
         self._linger_seconds = linger_seconds
         self._fields = dict(fields)
@@ -96,9 +106,19 @@ class FaultBlock:
         """Tell the search that `LeaderNamed` events will name the leader, so that it need not guess."""
         self._fields["has_leader"] = True
 
-    def expect_workload(self, seconds: float | None) -> None:
-        """Tell the search that a workload runs in this block, for `seconds` or else for as long as the search chooses."""
-        self._fields["workload"] = round((seconds or 0) * NS_PER_S)
+    def expect_workload(self, settings: WorkloadSettings, actions: Sequence[str]) -> None:
+        """Tell the search that a workload runs in this block, and which actions it offers."""
+        if DiskCorruption.kind in self._kinds:  # with one member corrupted, the loss of another may be one too many
+            actions = [name for name in actions if name != REPLACE_MEMBER]
+        if not self._allows_actions:
+            actions = []
+        if actions and Action.kind not in self._kinds:
+            self._kinds.append(Action.kind)
+        self._fields["workload"] = round((settings.seconds or 0) * NS_PER_S)
+        self._fields |= {"members": settings.members, "subject": settings.subject, "actions": actions}
+        if settings.available is not None:
+            self._fields["available_ns"] = round(settings.available.seconds * NS_PER_S)
+            self._fields["expendable"] = settings.expendable
 
     def __enter__(self) -> None:
         if self._leader_watch is not None:
@@ -106,9 +126,12 @@ class FaultBlock:
         self._open()
 
     def _open(self) -> None:
+        if Action.kind in self._kinds and not self._fields.get("actions"):
+            rule = "Action needs a workload whose client or preset has actions; see `sim.workloads.action`"
+            raise ArgumentError("world.faults(kinds)", rule)
         for kind in self._fields.get("events") or ():
             record(EVENTS_READ, of=kind)  # a misspelt event must not give a Pass without plans
-        self._open_block(**self._fields)
+        self._open_block(self._kinds, **self._fields)
         self.state = BlockState.OPEN
         if self._leader_watch is not None:
             self._leader_watch.start()

@@ -191,7 +191,7 @@ def main() -> None:
         return
 
     Failures.of_process.is_test = True
-    world = World(test.system)
+    world = World(test.system, list(declared.new_programs()))
     notes = list[str]()
     positional = (world,) if test.takes_world else ()
     world._start_all()  # noqa: SLF001  # no API for users

@@ -43,10 +43,12 @@ from simharness.services.guest.leader_watch import LeaderWatch
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.guest.readiness import OUTPUT_LINES_IN_ERROR, Readiness, ServiceNotReadyError, extra_seconds
 from simharness.services.guest.rejections import raise_first, refusing_mistakes, rejection_of
+from simharness.services.guest.workloads.availability import Availability
 from simharness.services.guest.workloads.client_class import WHERE
 from simharness.services.guest.workloads.run import WorkloadRun
-from simharness.services.guest.workloads.settings import checked_settings
+from simharness.services.guest.workloads.settings import StatusRule, checked_settings
 from simharness.services.guest.workloads.workload import Workload
+from simharness.services.shared.operator_faults import Action, Upgrade
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import (
     DEFAULT_FAULTS,
@@ -137,8 +139,10 @@ class World:
     prepared: Any = None
     """The result of the system's `prepare` function, such as a client. Each example gets it in the same state."""
 
-    def __init__(self, system: ServiceSystem) -> None:
+    def __init__(self, system: ServiceSystem, upgradable_peers: Sequence[str] = ()) -> None:
         self._system = system
+        self._upgradable_peers = upgradable_peers
+        """The replicas of the services that have a newer program."""
         self._inputs: ExampleInputs | None = None
         """None during startup and `prepare`, when blocks are not allowed."""
         self._readiness = Readiness(system)
@@ -320,7 +324,8 @@ class World:
 
         Args:
             kinds: Fault classes, such as `sim.fault.Restart` or your own `sim.fault.ServiceFault`. Defaults to restarts,
-                crashes, pauses, partitions, delays, connection resets and drops, stalls, and SIGTERM.
+                crashes, pauses, partitions, delays, connection resets and drops, stalls, and SIGTERM. The default
+                also has a workload's operator actions, and upgrades if a service has two programs.
             services: The services that faults may hit. Defaults to all except those with `faults=False`. `test` names the
                 test peer. Listed with services, it only stalls, for half a second in total. Listed alone, it stalls and pauses
                 for up to four seconds.
@@ -367,9 +372,21 @@ class World:
         watch = None if leader is None else LeaderWatch(leader, self._system.by_peer)
         if not peers:
             raise ArgumentError("world.faults(services)", "name a service that faults may hit")
-        open_block = partial(self._open_block, kind_names or DEFAULT_FAULTS, peers)
-        self._blocks.append(FaultBlock(open_block, self._wait_for_services, linger_seconds, fields, watch))
-        return self._blocks[-1]
+        can_upgrade = any(peer in peers for peer in self._upgradable_peers)
+        if Upgrade.kind in kind_names and not can_upgrade:
+            rule = "Upgrade needs a service whose program is drawn, as in `server=st.sampled_from([old, new])`"
+            raise ArgumentError("world.faults(kinds)", rule)
+        block = FaultBlock(
+            partial(self._open_block, peers=peers),
+            kinds=kind_names,
+            default_kinds=(*DEFAULT_FAULTS, *[Upgrade.kind] * can_upgrade),
+            wait_for_services=self._wait_for_services,
+            linger_seconds=linger_seconds,
+            fields=fields,
+            leader_watch=watch,
+        )
+        self._blocks.append(block)
+        return block
 
     def check_workload(
         self,
@@ -383,6 +400,8 @@ class World:
         timeout_seconds: float | None = None,
         recovery_seconds: float = 30,
         followers_write: bool = True,
+        rules: Sequence[StatusRule] = (),
+        available: Availability | None = None,
     ) -> None:
         """Run concurrent clients during faults, make final reads at each member, and judge the history, as Jepsen does.
 
@@ -394,7 +413,8 @@ class World:
         Args:
             workload: An instance of a class of `sim.workloads`, or of your own subclass of `Workload`.
             client: A class that takes a member's host name, and has the methods that the workload lists. They may be async.
-                `connect()`, `close()` and `is_leader()` are optional. With the last, faults favour the leader.
+                `connect()`, `close()`, `is_leader()`, `status()`, operator actions, and `remove_member(member)` with
+                `add_member(member)` are optional. A preset such as `sim.etcd` brings its own status and actions.
             members: The services that clients connect to. Needed only if the system has several.
             faults: The context manager in which the clients work. Defaults to `world.faults()`.
             clients: The number of concurrent clients. Defaults to one per member, and at least three.
@@ -403,10 +423,13 @@ class World:
             timeout_seconds: The limit for one call. It defaults to 5, and in some examples to less during the faults.
             recovery_seconds: The limit for the final reads, and for trying each call before and after the faults.
             followers_write: Whether each call must succeed at each member after the faults. With False, one member is enough.
+            rules: Your own rules about the members' state. Each takes all polls, as operations whose result is a
+                `sim.workloads.Status`. It uses `assert`, or returns a `sim.checks.Judgement`.
+            available: A claim that writes succeed during faults, such as `sim.workloads.Availability(seconds=10)`.
 
         Raises:
             InputError: If an option or the client class is wrong, or a call does not succeed even without faults.
-            AssertionError: If the history violates the workload's claim.
+            AssertionError: If the history violates a claim, or the statuses break a rule.
             ServiceNotReadyError: If a member does not answer the final reads, or a call no longer succeeds after the faults.
 
         Example:
@@ -428,8 +451,13 @@ class World:
                 raise ArgumentError(WHERE, _ONE_WORKLOAD_ERROR)
             self._has_workload = True
             durations = {"seconds": seconds, "timeout_seconds": timeout_seconds, "recovery_seconds": recovery_seconds}
-            settings = checked_settings(self._system, members, clients, followers_write=followers_write, **durations)
-            run = WorkloadRun(workload, client, settings, self._inputs)
+            claims = {"followers_write": followers_write, "rules": rules, "available": available}
+            settings = checked_settings(self._system, members, clients, **claims, **durations)
+            operator = self._system.services[settings.subject].operator if settings.subject else None
+            run = WorkloadRun(workload, client, operator, settings=settings, inputs=self._inputs, inject=self.inject)
+            if run.actions.names:
+                self._custom_faults.kind_of(Action)
+                self._custom_faults.perform_action = run.actions.perform
             run.check(self.faults() if faults is None else faults)
 
     def check_consistency(
@@ -504,6 +532,8 @@ class World:
         """
         for mutation in faults_on_replicas(fault, self._system):
             table = as_table(mutation) | {"kind": self._kind_of(type(mutation))}
+            if isinstance(mutation, Upgrade) and mutation.peer not in self._upgradable_peers:
+                refuse(mutation, "peer", "its program must be drawn, as in `server=st.sampled_from([old, new])`")
             if isinstance(mutation, Cut) and self._has_open_block:
                 refuse(mutation, "", _OVERLAP_ERROR)
             if isinstance(mutation, PeerKill | ProcessExit | Restart | DiskCorruption) and not kills_child(mutation):

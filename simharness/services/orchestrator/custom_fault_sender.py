@@ -1,6 +1,7 @@
 """The engine's side of the user's own faults; see `ServiceFault`."""
 
 from simharness.processes.shared.program_events import Symptom
+from simharness.services.shared.operator_faults import Action
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import EndFault, FaultName, NameFault
 from simharness.simulator.plugins.fault_classes import fault_class
@@ -26,12 +27,17 @@ class CustomFaultSender:
         self._active: list[ServiceFault] = []
         """The faults whose `apply` is running or waiting."""
         self._ended_ns: dict[Mutation, int] = {}
+        self.actions: list[str] = []
+        """The names of the actions that the latest block allows."""
         self.sent_count = 0
         self.without_effect: list[Mutation] = []
         """The faults whose `apply` has returned False, or has raised an exception."""
 
     def name(self, request: NameFault) -> FaultName:
         """Import and check a class that the test has named."""
+        if (request.module, request.name) == (Action.__module__, Action.__name__):
+            self._port = request.port
+            return FaultName(Action.kind)
         if "<" in request.name:
             return FaultName(mistake="a new process cannot import it. Define it at the top level of its module")
         try:
@@ -62,7 +68,12 @@ class CustomFaultSender:
         """
         if fault in self._by_hand:
             return None
-        if fault.kind not in self._named_kinds:
+        if isinstance(fault, Action):
+            if fault.name not in self.actions:
+                allowed = ", ".join(self.actions) or "none"
+                detail = f"the action {fault.name} is due, but the actions of the test's workload are: {allowed}"
+                raise EngineAbort(rule="fault-outside-block", detail=detail, at_ns=fault.at_ns)
+        elif fault.kind not in self._named_kinds:
             detail = f"{fault.kind} is due, but the test has not passed this class to `world.faults`"
             raise EngineAbort(rule="fault-outside-block", detail=detail, at_ns=fault.at_ns)
         self.sent_count += 1

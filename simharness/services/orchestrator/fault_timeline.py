@@ -16,14 +16,20 @@ from typing import Protocol
 
 from simharness.processes.outages import MAX_SHORT_NS, short_shutdown_end_ns
 from simharness.processes.shared.interactions import Site
+from simharness.processes.shared.service_events import TEST_PEER
 from simharness.services.faults.long_faults import MAX_SHUTDOWN_NS, fault_lengths_ns, with_backoff_ns
 from simharness.services.orchestrator.replica import Replica
+from simharness.services.shared.operator_faults import Action
 from simharness.services.shared.world_requests import (
+    FaultPeriod,
     ReplicaState,
     StartsPeer,
     StopsPeer,
 )
-from simharness.simulator.scenario.faults.peers import PeerResurrect, ProcessSignal, Restart
+from simharness.simulator.scenario.fault_ends import ends
+from simharness.simulator.scenario.faults.disks import DiskCorruption
+from simharness.simulator.scenario.faults.network import Cut
+from simharness.simulator.scenario.faults.peers import PeerPause, PeerResurrect, PeerStop, ProcessSignal, Restart
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario.triggers import Triggered
@@ -32,6 +38,10 @@ from simharness.support.units import U63_MAX
 
 class Control(Protocol):
     """The part of the engine that the orchestrator uses."""
+
+    @property
+    def now_ns(self) -> int:
+        """The current time."""
 
     def apply_later(self, mutation: Mutation) -> None:
         """Add a mutation during the call of a host."""
@@ -146,6 +156,24 @@ class FaultTimeline:
         ends_ns += [fault.over_ns() for fault in self._injected_mutations if isinstance(fault, Restart)]
         return max([now_ns, *ends_ns]) - now_ns
 
+    def periods(self, now_ns: int, custom_ends_ns: Mapping[Mutation, int], *, shift_ns: int) -> list[FaultPeriod]:
+        """Return the period of each fault that has begun. `shift_ns` converts the times to another clock."""
+        mutations = [mutation for mutation in self.all_faults() if mutation.at_ns <= now_ns]
+        periods = []
+        for fault in mutations:
+            if fault.is_end(self._scenario):
+                continue
+            end_ns = custom_ends_ns.get(fault, fault.over_ns())
+            if fault.is_lasting():
+                repairs = [other for other in mutations if other is not fault and ends(other, fault, self._scenario)]
+                end_ns = min([now_ns, *[repair.at_ns for repair in repairs]])
+            if isinstance(fault, ProcessSignal):  # its restart waits for the shutdown
+                end_ns = max(end_ns, fault.at_ns + self._shutdown_ns(fault, now_ns))
+            if isinstance(fault, DiskCorruption):  # the peer may never serve again
+                end_ns = now_ns
+            periods.append(FaultPeriod(fault.at_ns + shift_ns, end_ns + shift_ns, _sides_of(fault)))
+        return periods
+
     def extra_time_ns(self, since_ns: int, now_ns: int) -> int:
         """Return how much time after `since_ns` is taken up by long faults and their backoff."""
         total_ns = 0
@@ -154,3 +182,12 @@ class FaultTimeline:
             total_ns += max(0, end_ns - max(start_ns, counted_until_ns))
             counted_until_ns = max(counted_until_ns, end_ns)
         return total_ns
+
+
+def _sides_of(fault: Mutation) -> list[list[str]]:
+    """Return `FaultPeriod.sides`. A peer that is cut off from the test alone gives the others no reason to replace it."""
+    if isinstance(fault, Cut):
+        pairs = ((fault.peers_a, fault.peers_b), (fault.peers_b, fault.peers_a))
+        return [list(side) for side, other_side in pairs if set(other_side) != {TEST_PEER}]
+    is_outage = isinstance(fault, PeerStop | PeerPause | Restart | DiskCorruption | Action)
+    return [list(fault.peers_hit())] if is_outage else []

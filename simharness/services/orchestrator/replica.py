@@ -54,6 +54,34 @@ class Replica:
         replaced."""
         self.shutdowns: list[range] = []
         """The times from each stop signal to the end of its process, in nanoseconds."""
+        self.started_ns = 0
+        """When its process last started, or lost a child."""
+        self.disk_started_ns = 0
+        """When it first started on its current disk."""
+        self.needs_new_disk = False
+        self.rejoin_env: Mapping[str, str] | None = None
+        """The variables that it has since its disk was replaced. None if it has its first disk."""
+        self.new_program = ""
+        """The program that has replaced the first word of its command, if any."""
+
+    def with_changes(self, config: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the settings of its next process, given those of the scenario."""
+        changed = dict(config)
+        if self.new_program:
+            changed["command"] = [self.new_program, *config["command"][1:]]
+        if self.rejoin_env:
+            changed["env"] = config["env"] | self.rejoin_env
+        return changed
+
+    def begin_process(self, now_ns: int) -> None:
+        """Note that its host starts."""
+        self.state = ReplicaState.RUNNING
+        self.started_at_line = len(self.output)
+        self.starting_until_ns = now_ns + MAX_SHORT_NS
+        self.started_ns = now_ns
+        if self.needs_new_disk:
+            self.disk_started_ns = now_ns
+            self.needs_new_disk = False
 
     def with_shutdown(self, event: Mapping[str, Any], now_ns: int) -> Mapping[str, Any]:
         """If a slow shutdown is in progress, add its duration to the event that shows where the process waits."""

@@ -36,6 +36,10 @@ class ServiceDecl(msgspec.Struct, frozen=True, kw_only=True):
     restart: RestartPolicy = "on-failure"
     stop_grace_ns: int | None = None
     """A search sends SIGKILL this long after the stop signal. If unset, the service must exit by itself."""
+    drawn: tuple[str, ...] = ()
+    """For reports: the drawn settings that differ from their defaults. The peers have the values."""
+    new_program: str = ""
+    """The program that a replica runs after the fault `upgrade`."""
 
 
 class PytestDecl(msgspec.Struct, frozen=True, kw_only=True):
@@ -192,6 +196,11 @@ class ServiceTestDecl(msgspec.Struct, frozen=True, kw_only=True):
     def service_by_peer(self) -> dict[str, str]:
         """Return the name of the service of each replica."""
         return {peer: name for name, service in self.services.items() for peer in replica_ids(name, service.replicas)}
+
+    def new_programs(self) -> dict[str, str]:
+        """Return the `new_program` of each replica whose service has one."""
+        programs = {peer: self.services[name].new_program for peer, name in self.service_by_peer().items()}
+        return {peer: program for peer, program in programs.items() if program}
 
 
 def replica_ids(service: str, replicas: int) -> tuple[str, ...]:

@@ -14,6 +14,7 @@ import msgspec
 
 from simharness.processes.faults.delays import SlowDisk, Stall
 from simharness.processes.faults.sockets import ConnectionDrop, ConnectionReset, DnsDelay, DnsFailure
+from simharness.services.shared.operator_faults import Action, Upgrade
 from simharness.services.shared.service_table import WorkloadPace
 from simharness.simulator.scenario.faults.disks import DiskCorruption, DiskCrash, DiskFull, DiskSyncFailure
 from simharness.simulator.scenario.faults.network import (
@@ -159,6 +160,43 @@ class GetExtraTime(WorldCall, frozen=True):
     elapsed_ns: int
 
 
+class GetFaultPeriods(WorldCall, frozen=True):
+    """Asks for the `FaultPeriod` of each fault so far. `now_ns` is the time on the caller's clock, which the reply uses."""
+
+    now_ns: int
+
+
+class FaultPeriod(msgspec.Struct, frozen=True):
+    """When a fault was active, and which peers it took out of the system."""
+
+    start_ns: int
+    end_ns: int
+    sides: list[list[str]]
+    """The system must do without one of these groups. A crash has one, and a cut two. A fault that is no outage has none."""
+
+
+class GetUptime(WorldCall, frozen=True):
+    """Asks for the `Uptime` of a replica."""
+
+    peer: str
+
+
+class Uptime(msgspec.Struct, frozen=True):
+    """The reply to `GetUptime`."""
+
+    of_process_ns: int
+    """The time since the replica last started, or lost a child process."""
+    of_disk_ns: int
+    """The time since it started on its current disk."""
+
+
+class ReplaceDisk(WorldCall, frozen=True):
+    """Lets a replica that is down start on a new disk. From then on, it has the additional variables `env`."""
+
+    peer: str
+    env: dict[str, str]
+
+
 class HasDeadWorkers(WorldCall, frozen=True):
     """Asks whether an outage has ended a long-lived thread or task of a service that is not replaced yet."""
 
@@ -211,6 +249,6 @@ DEFAULT_FAULTS: Final = tuple([cls.kind for cls in _DEFAULT_CLASSES])
 BLOCK_FAULTS: Final[tuple[type[Mutation], ...]] = (
     *_DEFAULT_CLASSES,
     *(PeerSlow, LossBurst, DuplicateBurst, BandwidthDrop, DnsFailure, DnsDelay, ClockOffset, ClockDrift),
-    *(DiskCrash, DiskFull, DiskSyncFailure, DiskCorruption),
+    *(DiskCrash, DiskFull, DiskSyncFailure, DiskCorruption, Action, Upgrade),
 )
 """Our faults that `World.faults` can inject."""

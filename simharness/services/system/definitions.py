@@ -10,22 +10,26 @@ import re
 import shlex
 from collections.abc import Callable, Mapping, Sequence
 from difflib import get_close_matches
+from functools import wraps
 from graphlib import CycleError, TopologicalSorter
 from inspect import Parameter, isasyncgenfunction, iscoroutinefunction, isgeneratorfunction, signature, unwrap
 from itertools import product
 from os import PathLike
 from pathlib import PurePath
 from types import FunctionType
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, ParamSpec
 
 from simharness.processes.net.names import service_of
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.services.shared.service_table import RestartPolicy, replica_ids
 from simharness.services.system.ready_line import ReadyLine
+from simharness.services.system.settings import Recipe, Threshold, filled, strategies_in
 from simharness.simulator.scenario.scenario import ID_RULE, is_valid_id
 from simharness.support.checked import check_arguments
 from simharness.support.errors import ArgumentError
 from simharness.support.value_types import PositiveInt
+
+_P = ParamSpec("_P")
 
 CommandLine = str | Sequence[str]
 """A line for a shell, or the words of a command."""
@@ -52,6 +56,12 @@ _COMMAND_NAME: Final = re.compile(r"\w[\w.:-]*", re.ASCII)
 _IDLE_COMMAND: Final = ("sleep", "infinity")
 """The main command of a service that has only `commands`. It keeps the machine up until the stop signal."""
 _PORTS: Final = range(1, 65_536)
+_NEVER_DRAWN: Final = (
+    *("replicas", "ready", "ready_seconds", "after", "faults", "ports", "restart", "stop_grace_seconds"),
+    *("executable", "file_faults", "private_sqlite", "install", "rejoin_env", "power_loss", "writable", "user"),
+    *("password", "database"),
+)
+"""The test peer or the search reads these options once."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -68,7 +78,7 @@ class SqlLogin:
 class Service:
     """The description of one service. `sim.service` and the presets return it, and `sim.system` takes it.
 
-    Its fields are the arguments of `sim.service`, `usual_port`, `client_env`, `version_command` and `sql_login`.
+    Its fields are the arguments of `sim.service`, and some that only presets set.
 
     Example:
         >>> def memcached(**options) -> sim.Service:  # a custom preset
@@ -93,6 +103,7 @@ class Service:
     private_sqlite: tuple[str, ...]
     executable: bool
     install: str
+    rejoin_env: Mapping[str, str] | None = None
     settings: Mapping[str, Any]
     usual_port: int | None = None
     """A preset's standard port. `pytest --simulate` publishes it unless the service has `ports`."""
@@ -102,6 +113,12 @@ class Service:
     """A command that prints a preset's server version without starting the server. `simharness doctor` runs it."""
     sql_login: SqlLogin | None = None
     """How a consistency check reads the tables of a preset's server."""
+    operator: Callable[[str], Any] | None = None
+    """A preset's client class for a workload, with `status` and the actions."""
+    thresholds: tuple[Threshold, ...] = ()
+    """The settings that a preset draws if it is the subject of a workload."""
+    recipe: Recipe | None = None
+    """Builds the service with other values, if some of its arguments are strategies."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -123,6 +140,11 @@ class ServiceSystem:
     prepare: Callable[[Any], object] | None
     shared_starts: bool
     directory: str | None = None
+    drawn_services: Mapping[str, Service] = dataclasses.field(default_factory=dict)
+    """The service of each replica that has drawn settings.
+
+    :meta private:
+    """
 
     def peers(self, name: str) -> tuple[str, ...]:
         """Return a service's peers, such as `api-1` and `api-2`. A replica name selects only that replica.
@@ -139,7 +161,8 @@ class ServiceSystem:
     @property
     def by_peer(self) -> dict[str, Service]:
         """The service of each peer."""
-        return {peer: service for name, service in self.services.items() for peer in self.peers(name)}
+        by_peer = {peer: service for name, service in self.services.items() for peer in self.peers(name)}
+        return by_peer | dict(self.drawn_services)
 
     def service_with_command(self, name: str) -> str:
         """Return the name of the service that has this entry in its `commands`.
@@ -226,6 +249,24 @@ class ServiceTest:
         self.decorators.update({name: decorated.__dict__.pop(name) for name in names})
 
 
+def with_strategies(build: Callable[_P, Service]) -> Callable[_P, Service]:
+    """Let a function that describes a service take Hypothesis strategies. The service gets their defaults, and a recipe."""
+
+    @wraps(build)
+    def build_with_defaults(*positional: _P.args, **keywords: _P.kwargs) -> Service:
+        __tracebackhide__ = True
+        recipe = Recipe(build, dict(enumerate(positional)) | keywords)
+        places = [place for place, _ in strategies_in(recipe.arguments)]
+        if not places:
+            return build(*positional, **keywords)
+        for option, *_ in places:
+            _require(option not in _NEVER_DRAWN, str(option), "a plain value, not a strategy", f"sim.{build.__name__}")
+        return dataclasses.replace(recipe.with_values({}), recipe=recipe)
+
+    return build_with_defaults
+
+
+@with_strategies
 def service(
     command: CommandLine | Callable[[str, Sequence[str]], CommandLine] | None = None,
     *,
@@ -245,9 +286,13 @@ def service(
     ready_seconds: PositiveInt = 30,
     executable: bool = False,
     install: str = "",
+    rejoin_env: Env | None = None,
     **settings: Any,
 ) -> Service:
     """Describe a service for `system`. Paths are relative to the test module's directory.
+
+    A word of the command, a variable of `env` and a preset's setting may be a Hypothesis strategy, whose simplest value
+    is the default. None leaves the item out. A strategy for the program gives mixed versions and rolling upgrades.
 
     Args:
         command: A string, an argument list or a function. A string with shell syntax, such as `$PEER` or `&&`, runs in a shell.
@@ -272,6 +317,8 @@ def service(
         ready_seconds: The test fails if the service is not ready within this many virtual seconds.
         executable: Run the system as Linux executables. Pass True if Python code starts processes or opens sockets from C.
         install: How to install the command. If given, a missing command skips the test instead of failing it.
+        rejoin_env: With this, a replica that a workload removes and adds again starts on a new disk, and with these
+            variables. Without it, the replica keeps running. Requires Linux.
         settings: Program and executable settings, such as `files`, `volumes`, `tolerate`, `outage_errors` and `power_loss`.
 
     Raises:
@@ -330,8 +377,9 @@ def service(
         faults=faults,
         file_faults=file_faults,
         private_sqlite=private_files,
-        executable=executable,
+        executable=executable or rejoin_env is not None,
         install=install,
+        rejoin_env=None if rejoin_env is None else _normalize_env(rejoin_env, "rejoin_env"),
         settings=settings,
     )
 
@@ -482,6 +530,7 @@ def _test_peer(settings: Mapping[str, Any]) -> Service:
     allowed += [name for name in _SETTINGS if name not in ("power_loss", "stop_signal", "base_steps")]
     for name in settings:
         _require(name in allowed, f"{TEST_PEER}.{name}", f"one of {', '.join(allowed)}", "sim.system")
+    _require(not any(strategies_in(settings)), TEST_PEER, "plain values; only services can be drawn", "sim.system")
     return service("python", **settings)
 
 
@@ -491,6 +540,7 @@ def words_of(command: CommandLine, field: str = "command") -> tuple[str, ...]:
     Raises:
         InputError: If it is empty, or has an open quote.
     """
+    command = filled(command, {})  # a command function may return strategies
     if isinstance(command, str):
         try:
             words = shlex.split(command)
@@ -533,8 +583,9 @@ def _normalize_commands(commands: Mapping[str, CommandLine] | None) -> dict[str,
     return {name: service_words(line, f"commands.{name}") for name, line in commands.items()}
 
 
-def _normalize_env(env: Env | None) -> dict[str, str]:
-    _require(env is None or isinstance(env, Mapping), "env", 'a dictionary, such as {"PORT": "80"}')
+def _normalize_env(env: Env | None, field: str = "env") -> dict[str, str]:
+    _require(env is None or isinstance(env, Mapping), field, 'a dictionary, such as {"PORT": "80"}')
+    _require(not any(strategies_in(env)), field, "plain values; only a service's `env` can be drawn", "sim.system")
     return {name: str(value) for name, value in (env or {}).items()}
 
 

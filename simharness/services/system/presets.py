@@ -17,7 +17,16 @@ from typing import Any, Final
 from simharness.processes.net.names import service_of
 from simharness.processes.tracer.shared.installed import find_installed
 from simharness.services.shared.service_table import replica_ids
-from simharness.services.system.definitions import CommandLine, Service, SqlLogin, as_tuple, service, words_of
+from simharness.services.system.definitions import (
+    CommandLine,
+    Service,
+    SqlLogin,
+    as_tuple,
+    service,
+    with_strategies,
+    words_of,
+)
+from simharness.services.system.operators import etcd_operator, mongodb_operator, nats_operator
 from simharness.services.system.ready_line import ReadyLine
 from simharness.support.errors import ArgumentError
 
@@ -68,6 +77,7 @@ class _ServerBinary:
         return find_installed(name, ":".join(map(str, folders))) or str(path.with_name(name))
 
 
+@with_strategies
 def postgres(
     *settings: str,
     setup: str | Sequence[CommandLine] = (),
@@ -144,6 +154,7 @@ def postgres(
     )
 
 
+@with_strategies
 def redis(
     *settings: str, setup: str | Sequence[CommandLine] = (), server: ServerPath = None, **options: Any
 ) -> Service:
@@ -186,8 +197,11 @@ def redis(
     )
 
 
+@with_strategies
 def etcd(*flags: str, server: ServerPath = None, **options: Any) -> Service:
     """Describe the installed etcd, on port 2379. Its replicas form one cluster.
+
+    As the subject of a workload, it brings a status, operator actions and small thresholds.
 
     Args:
         flags: Extra `etcd` flags.
@@ -214,13 +228,11 @@ def etcd(*flags: str, server: ServerPath = None, **options: Any) -> Service:
         "ready": ReadyLine("ready to serve client requests", 2379, b"GET /health HTTP/1.0\r\n\r\n", rb"HTTP/\S+ 200"),
         "install": binary.install,
     }
-    return replace(
-        service(command, **(_COMMON_DEFAULTS | defaults | options)),
-        usual_port=2379,
-        version_command=(binary.program, "--version"),
-    )
+    preset_service = etcd_operator.equip(service(command, **(_COMMON_DEFAULTS | defaults | options)), flags)
+    return replace(preset_service, usual_port=2379, version_command=(binary.program, "--version"))
 
 
+@with_strategies
 def mariadb(
     *settings: str,
     setup: str | Sequence[CommandLine] = (),
@@ -289,6 +301,7 @@ ln -sf "$libraries"/*/ebin/*.beam "$PWD"/plugins/*/ebin/*.beam modules/all/ebin"
 to 100 directories for each of 1,000 modules."""
 
 
+@with_strategies
 def rabbitmq(
     *settings: str,
     user: str = "guest",
@@ -342,8 +355,11 @@ def rabbitmq(
     return replace(preset_service, env=env | dict(preset_service.env), usual_port=5672, version_command=version)
 
 
+@with_strategies
 def nats(*flags: str, server: ServerPath = None, **options: Any) -> Service:
     """Describe the installed NATS, on port 4222. `nats://NAME` connects to it. Its replicas form one cluster.
+
+    As the subject of a workload, a JetStream cluster brings a status, operator actions and small thresholds.
 
     Args:
         flags: Extra `nats-server` flags, such as `--jetstream`.
@@ -361,13 +377,11 @@ def nats(*flags: str, server: ServerPath = None, **options: Any) -> Service:
         return [binary.program, f"--name={name}", "--store_dir=data", *cluster, *flags]
 
     defaults: dict[str, Any] = {"ready": ReadyLine("Server is ready", 4222, reply=b"INFO"), "install": binary.install}
-    return replace(
-        service(command, **(_COMMON_DEFAULTS | defaults | options)),
-        usual_port=4222,
-        version_command=(binary.program, "--version"),
-    )
+    preset_service = nats_operator.equip(service(command, **(_COMMON_DEFAULTS | defaults | options)), flags)
+    return replace(preset_service, usual_port=4222, version_command=(binary.program, "--version"))
 
 
+@with_strategies
 def nginx(*directives: str, server: ServerPath = None, **options: Any) -> Service:
     """Describe the installed nginx. It is ready when port 80 is open; for another port, pass `ready`.
 
@@ -398,8 +412,11 @@ def nginx(*directives: str, server: ServerPath = None, **options: Any) -> Servic
     )
 
 
+@with_strategies
 def mongodb(*flags: str, replicas: int = 1, server: ServerPath = None, **options: Any) -> Service:
     """Describe the installed MongoDB, on port 27017. `mongodb://NAME` connects to it.
+
+    As the subject of a workload, a replica set brings a status, operator actions and small thresholds.
 
     Args:
         flags: Extra `mongod` flags.
@@ -435,6 +452,8 @@ def mongodb(*flags: str, replicas: int = 1, server: ServerPath = None, **options
     replica_flags = [] if replicas == 1 else ["--replSet=rs"]
     command = [binary.program, *base_settings, *replica_flags, *flags]
     preset_service = service(command, replicas=replicas, **(_COMMON_DEFAULTS | defaults | options))
+    if replicas > 1:
+        preset_service = mongodb_operator.equip(preset_service, flags)
     return replace(preset_service, usual_port=27017, version_command=(binary.program, "--version"))
 
 

@@ -21,6 +21,7 @@ WORKLOAD_FAILED: Final = "WorkloadFailed"
 
 - `note`: what is wrong, in one sentence.
 - `operations`: the `id` of each operation that proves it, as in the host's `Operation` events.
+- `statuses`, if it has any: the `id` of each `MemberStatus` event that proves it.
 - `reasons`: for a cycle, why each of them must precede the next one. Otherwise it is empty.
 """
 IS_WORKLOAD_VERDICT: Final = "is_workload_verdict"

@@ -49,6 +49,8 @@ class PropertySubject:
         self._name_leader = name_leader
         self._deliveries = run.delays.deliveries
         self._leaders = Leaders(run.delays.leaders)
+        self.shards = ()
+        self.members_agree = True
         self.window = Window(
             allowed=allowed,
             allowed_ends=allowed.kinds,

@@ -185,6 +185,8 @@ class Boot(_Message, frozen=True):
     site_hook: SiteHook | None = None
     """Instruments Python processes that start by `exec`. None for a template's own machine."""
     is_rebooted: bool = False
+    has_new_disk: bool = False
+    """Whether the disk begins again with the contents of `image`."""
     power_cut: DiskPowerCut | None = None
     """Set if the power has failed since the peer last ran."""
     corruptions: tuple[DiskCorruption, ...] = ()

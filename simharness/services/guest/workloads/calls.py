@@ -4,9 +4,15 @@ A *call* is a method of the client class, and an *operation* is one use of a cal
 has happened, and one that raises `Refused` has not. After any other error, or a timeout, the outcome is unknown.
 """
 
-from typing import Any, NamedTuple
+import inspect
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple, TypeVar
 
 from simharness.support.checked import checked
+from simharness.support.errors import ArgumentError
+from simharness.support.safe_repr import shown
+
+_Method = TypeVar("_Method", bound=Callable[..., Any])
 
 
 class Refused(Exception):  # noqa: N818  # it is an answer of the server, not an error of the test
@@ -44,3 +50,24 @@ class Call(NamedTuple):
     def __str__(self) -> str:
         """Return the method's signature."""
         return f"{self.name}({', '.join(['self', *self.parameters])})"
+
+
+ACTION_MARK: Final = "is_simharness_action"
+
+
+def action(method: _Method) -> _Method:
+    """Declare a method of a client as an operator action, such as a compaction or a switchover.
+
+    The search calls it during the faults, at any member, and aims faults just after it. The system must keep its guarantees.
+    Raise `Refused` if the action does not apply now. The method takes no arguments, and its result is ignored.
+
+    Example:
+        >>> class Client:
+        ...     @sim.workloads.action
+        ...     def snapshot(self):
+        ...         self.redis.bgsave()
+    """
+    if not inspect.isfunction(method):
+        raise ArgumentError("sim.workloads.action", f"must decorate a method, not {shown(method)}")
+    setattr(method, ACTION_MARK, True)
+    return method

@@ -38,6 +38,7 @@ class ListAppend(Workload):
     """
 
     calls = (Call(TRANSACTION, ("steps",), returns=list[list[int] | None]),)
+    allows_compaction = True
 
     def __init__(self, level: Level, keys: Sequence[object] = ("x", "y", "z")) -> None:
         self._level = level

@@ -62,6 +62,7 @@ class Lock(Workload):
 
     calls = (Call("acquire", returns=int | bool | None, undo="release"), Call("release"))
     lag_symptom = "does not grant the lock"
+    allows_compaction = True
 
     def __init__(self, lease_seconds: float | None = None) -> None:
         if lease_seconds is not None and not 0 < lease_seconds < math.inf:
@@ -75,6 +76,11 @@ class Lock(Workload):
             (seconds,) = random.choices(_HOLD_SECONDS, _HOLD_WEIGHTS)
             sleep(min(seconds, self._max_hold_seconds))
             client.release()
+
+    def is_write(self, operation: Operation) -> bool:
+        """Cover both calls. An `acquire` that finds the lock taken has succeeded too."""
+        del operation
+        return True
 
     def finish(self, client: RecordingClient) -> bool:
         """Try to acquire the lock, and return whether any client has got it meanwhile. An unfair lock may starve this one."""

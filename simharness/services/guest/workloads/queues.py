@@ -42,6 +42,7 @@ class Queue(Workload):
         Call("dequeue", returns=int | None),
         Call("ack", ("value",), is_optional=True),
     )
+    allows_compaction = True
 
     def __init__(self, *, exactly_once: bool = False, in_order: bool = False) -> None:
         self._exactly_once = exactly_once
@@ -53,6 +54,10 @@ class Queue(Workload):
             client.enqueue(client.unique_value())
         else:
             _consume(client)
+
+    def is_write(self, operation: Operation) -> bool:
+        """Cover `enqueue`."""
+        return operation.call == "enqueue"
 
     def finish(self, client: RecordingClient) -> bool:
         """Drain the queue, and return whether each acknowledged item was consumed."""

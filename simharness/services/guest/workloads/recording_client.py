@@ -24,6 +24,8 @@ class Recorder:
         """In the order of their start. An operation has no end until it has an outcome."""
         self.last_errors: dict[str, dict[str, str]] = {}
         """For each call, the latest error at each member. The most recent is last."""
+        self.given_up_ns: dict[int, int] = {}
+        """For the id of each operation without a result, when its client got the error."""
         self.values = itertools.count(1)
         self._lock = threading.Lock()
 
@@ -57,6 +59,7 @@ class Recorder:
     def fail(self, number: int, error: NoResultError) -> None:
         """Record that an operation was refused, or that its outcome stays unknown."""
         operation = self.operations[number]
+        self.given_up_ns[number] = time.monotonic_ns()
         if error.is_refused:
             self.operations[number] = replace(operation, is_refused=True, end=time.monotonic_ns())
         errors = self.last_errors.setdefault(operation.call, {})

@@ -19,6 +19,7 @@ class Register(Workload):
     - `read(key)` returns the integer that was written, or None before the first write.
     - `write(key, value)` stores an integer.
     - `cas(key, expected, new)` is optional. It stores `new` if the key has the integer `expected`, and returns whether it did.
+    - `delete(key)` is optional. Afterwards, `read` returns None.
 
     Args:
         keys: The keys. They must have no value at the start.
@@ -35,18 +36,22 @@ class Register(Workload):
         Call("read", ("key",), returns=int | None),
         Call("write", ("key", "value")),
         Call("cas", ("key", "expected", "new"), returns=bool, is_optional=True),
+        Call("delete", ("key",), is_optional=True),
     )
+    allows_compaction = True
 
     def __init__(self, keys: Sequence[object] = ("x", "y"), *, max_steps: int = MAX_STEPS) -> None:
         self._keys = checked_keys(keys, "sim.workloads.Register")
         self._max_steps = max_steps
 
     def step(self, client: RecordingClient) -> None:
-        """Read, write, or replace the value that was just read. A write without a read may hide the loss of an earlier one."""
+        """Read, write, or change the value that was just read. A write without a read may hide the loss of an earlier one."""
         key = random.choice(self._keys)
-        action = random.choice(("read", "write", "replace"))
+        action = random.choice(("read", "write", "replace", *("delete", "delete") * hasattr(client, "delete")))
         value = None if action == "write" else client.read(key)
-        if action == "replace" and value is not None and hasattr(client, "cas"):
+        if action == "delete" and value is not None:
+            client.delete(key)
+        elif action == "replace" and value is not None and hasattr(client, "cas"):
             client.cas(key, value, client.unique_value())
         elif action != "read":
             client.write(key, client.unique_value())

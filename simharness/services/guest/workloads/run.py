@@ -4,8 +4,9 @@
    in the client class is reported as such, and is not taken for the effect of a fault. In an example with an *old
    start*, the clients then work for minutes.
 2. **Faults.** The clients work concurrently, until the faults have ended and the system has had time to recover.
+   Meanwhile, the members are polled for their status, and operator actions run.
 3. **Final reads** by each client, which are repeated until its member is up to date.
-4. **Judgement** of the whole history.
+4. **Judgement** of the whole history, and of the members' final statuses.
 5. **Availability.** Each call must succeed again, at each member. One that refuses writes would pass every safety check.
    This phase comes last, because its writes could hide a lost one from the final reads.
 
@@ -24,30 +25,45 @@ from functools import partial
 from itertools import cycle, islice
 from typing import Any, Final, NoReturn
 
-from simharness.processes.guest.error_marks import ErrorMark, add_mark
 from simharness.processes.guest.unmocked import sleep
 from simharness.processes.shared.frames import CodeOrigin, failing_line, lines_of
 from simharness.processes.shared.program_events import untagged
+from simharness.processes.shared.service_events import RULES_JUDGED
 from simharness.services.guest.attempts import growing_pauses
 from simharness.services.guest.fault_block import FaultBlock
 from simharness.services.guest.peer_channel import call as call_orchestrator
 from simharness.services.guest.peer_channel import record
 from simharness.services.guest.readiness import ServiceNotReadyError
 from simharness.services.guest.rejections import NothingToJudge, raise_first, rejection_of
+from simharness.services.guest.workloads.actions import Actions
+from simharness.services.guest.workloads.availability import AVAILABILITY_RULE, Attempt, AvailabilityJudge
 from simharness.services.guest.workloads.calls import Call
-from simharness.services.guest.workloads.client_class import IS_LEADER, WHERE, ClientClass
+from simharness.services.guest.workloads.client_class import WHERE, ClientClass
 from simharness.services.guest.workloads.connection import Connection, NoResultError
 from simharness.services.guest.workloads.final_reads import FinalReads, read_finally
-from simharness.services.guest.workloads.leader_claims import LeaderClaims
+from simharness.services.guest.workloads.member_polls import MemberPolls
 from simharness.services.guest.workloads.recording_client import Recorder, RecordingClient
 from simharness.services.guest.workloads.settings import WorkloadSettings
+from simharness.services.guest.workloads.verdicts import (
+    SLOW_RECOVERY_ADVICE,
+    checked_judgement,
+    error_of_rule,
+    fail,
+    is_violation,
+)
 from simharness.services.guest.workloads.workload import Workload, violation
 from simharness.services.shared.service_table import USUAL_TIMEOUT_SECONDS, round_ns_for
-from simharness.services.shared.world_requests import AwaitEndOfWork, ExampleInputs, GetEvents
+from simharness.services.shared.world_requests import (
+    AwaitEndOfWork,
+    ExampleInputs,
+    FaultPeriod,
+    GetEvents,
+    GetFaultPeriods,
+)
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import Operation
 from simharness.simulator.disk.corruption import FILE_CORRUPTED
-from simharness.simulator.hosts.external import WORKLOAD_FAILED
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
 from simharness.support.units import NS_PER_S
@@ -58,15 +74,32 @@ _AGEING_ROUND_NS: Final = 3 * NS_PER_S
 _TAIL_DIVISOR: Final = 20
 """Once no new fault begins, rounds get longer in proportion to the time, so that a long outage stays cheap."""
 _MAX_STEPS_PER_ROUND: Final = 3
-_SLOW_RECOVERY_ADVICE: Final = "If the system only needs longer, raise `recovery_seconds`"
+_COMPACT: Final = "compact"
+"""The name that a preset gives to its action that discards history."""
 _FOLLOWER_ADVICE: Final = "If only the leader accepts this call, pass `followers_write=False`"
 
 
 class WorkloadRun:
-    """One run of a workload. Call `check` once."""
+    """One run of a workload. Call `check` once.
+
+    Args:
+        workload: As for `World.check_workload`.
+        client: As for `World.check_workload`.
+        operator: The operator class of the members' preset, if they have one.
+        settings: The other options.
+        inputs: What the search has chosen.
+        inject: `World.inject`.
+    """
 
     def __init__(
-        self, workload: object, client: Callable[[str], Any], settings: WorkloadSettings, inputs: ExampleInputs
+        self,
+        workload: object,
+        client: Callable[[str], Any],
+        operator: Callable[[str], Any] | None,
+        *,
+        settings: WorkloadSettings,
+        inputs: ExampleInputs,
+        inject: Callable[[Mutation], None],
     ) -> None:
         if not isinstance(workload, Workload):
             rule = f"must be an instance of a workload, such as `sim.workloads.Register()`, not {shown(workload)}"
@@ -82,13 +115,18 @@ class WorkloadRun:
         self._errors: list[BaseException] = []
         """The errors of other threads that must end the test."""
         self._connections: list[Connection] = []
-        members = settings.members
-        connections = [self._connect(member) for member in islice(cycle(members), settings.clients)]
+        self._all_members = members = settings.members
+        connections = [self._connect(client_class, member) for member in islice(cycle(members), settings.clients)]
         self._clients = [
             RecordingClient(f"c{number}", each, self._recorder) for number, each in enumerate(connections, 1)
         ]
-        self._leader_claims = LeaderClaims()
-        self._leader_connections = [self._connect(member) for member in members if client_class.has(IS_LEADER)]
+        self._preset = None if operator is None else ClientClass(operator, ())
+        if self._preset is not None and not workload.allows_compaction:
+            self._preset.actions = [name for name in self._preset.actions if name != _COMPACT]
+        self._polls = MemberPolls(client_class, self._preset, settings, self._connect)
+        self._action_connections: list[Connection] = []
+        """These keep the usual timeout during the faults."""
+        self.actions = Actions(client_class, self._preset, settings, self._connect_for_action, inject)
         self._is_stopped = threading.Event()
         self._is_work_over = threading.Event()
         """Set when no new fault begins, and when the clients stop."""
@@ -110,18 +148,23 @@ class WorkloadRun:
             self._age(self._inputs.pace.age_ns)
         warm_up_count = len(self._recorder.operations)
         self._work_during(faults)
+        work_end_ns = time.monotonic_ns()
         during_faults = self._recorder.operations[warm_up_count:]
+        work_count = len(self._recorder.operations)
         tried_calls = {operation.call for operation in during_faults} or set(self._client_class.calls)
         lagging_members = self._read_finally()
         try:
             judgement = self._judge()
             if lagging_members:
                 self._fail_to_recover(lagging_members[0], self._workload.lag_symptom)
-            self._check_availability(tried_calls, since=warm_up_count + len(during_faults))
+            self._polls.check_end(self._settings.members)
+            claims = self._check_claim_of_availability(range(warm_up_count, work_count), work_end_ns)
+            self._check_availability(tried_calls, since=work_count)
         finally:
-            closing = [connection.close() for connection in self._connections]
+            closing = [connection.close() for connection in (*self._connections, *self._action_connections)]
             wait(filter(None, closing), self._timeout_seconds)
         raise_first(self._errors)
+        record(RULES_JUDGED, rules=self._polls.judged_rules | claims)
 
         if missing := [call for call in self._missing_calls(during_faults) if call in tried_calls]:
             reason = self._why_no_success(missing[0], "during the faults and the recovery")
@@ -129,9 +172,13 @@ class WorkloadRun:
         if judgement is not None and not judgement:  # a vacuous judgement rejects the example instead
             raise AssertionError(str(judgement))
 
-    def _connect(self, member: str) -> Connection:
-        connection = Connection(self._client_class, member, self._timeout_seconds, self._errors.append)
-        self._connections.append(connection)
+    def _connect(self, client_class: ClientClass, member: str) -> Connection:
+        self._connections.append(Connection(client_class, member, self._timeout_seconds, self._errors.append))
+        return self._connections[-1]
+
+    def _connect_for_action(self, client_class: ClientClass, member: str) -> Connection:
+        connection = Connection(client_class, member, self._timeout_seconds, self._errors.append)
+        self._action_connections.append(connection)
         return connection
 
     def _start(self, function: Callable[..., object], *arguments: object) -> threading.Thread:
@@ -158,7 +205,7 @@ class WorkloadRun:
 
     def _warm_up(self) -> None:
         try:
-            problem = self._try_each_call() or self._try_is_leader()
+            problem = self._try_each_call() or self._polls.warm_up()
         except Exception as error:
             if isinstance(error, AssertionError) or rejection_of(error):
                 raise
@@ -197,20 +244,6 @@ class WorkloadRun:
             sleep(pause)
         return problem
 
-    def _try_is_leader(self) -> str:
-        """Ask until some member has answered. Return what is wrong at the deadline."""
-        for pause in growing_pauses(self._settings.recovery_seconds):
-            errors = []
-            for connection in self._leader_connections:
-                try:
-                    self._leader_claims.ask(connection)
-                except NoResultError as error:
-                    errors.append(error)
-            if not errors or len(errors) < len(self._leader_connections):
-                return ""
-            sleep(pause)
-        return f"no `is_leader` has succeeded even without faults. The last error: {errors[-1]}"
-
     def _missing_calls(self, operations: Sequence[Operation]) -> list[str]:
         succeeded = [operation.call for operation in operations if operation.is_ok]
         return [name for name in self._client_class.calls if name not in succeeded]
@@ -236,20 +269,26 @@ class WorkloadRun:
     def _work_during(self, faults: AbstractContextManager[object]) -> None:
         pace = self._inputs.pace
         if isinstance(faults, FaultBlock):
-            faults.expect_workload(self._settings.seconds)
-            if self._leader_connections:
+            faults.expect_workload(self._settings, self.actions.names)
+            if self._polls.names_leader:
                 faults.expect_named_leader()
-        if pace.timeout_ns and self._settings.timeout_seconds is None:
+        # A write that is merely slow must not count against a claim of availability.
+        if pace.timeout_ns and self._settings.timeout_seconds is None and self._settings.available is None:
             self._set_timeouts(min(self._timeout_seconds, pace.timeout_ns / NS_PER_S))
-        actions = [partial(self._take_steps, client) for client in self._clients]
-        actions += [partial(self._leader_claims.ask, connection) for connection in self._leader_connections]
+        steps = [partial(self._take_steps, client) for client in self._clients]
         round_ns = pace.round_ns or round_ns_for(round((self._settings.seconds or 0) * NS_PER_S))
         threads = []
         try:
             with faults:  # its exit waits for the recovery, while the clients continue
                 began_ns = time.monotonic_ns()
-                threads = [self._start(self._repeat_in_rounds, action, began_ns, round_ns) for action in actions]
+                threads = [self._start(self._repeat_in_rounds, step, began_ns, round_ns) for step in steps]
+                # Between two rounds, the members are most likely at the same position, so their data can be compared.
+                first_poll_ns = began_ns + round_ns // 2
+                threads += [
+                    self._start(self._repeat_in_rounds, poll, first_poll_ns, round_ns) for poll in self._polls.polls
+                ]
                 self._await_end_of_work()
+                raise_first(self._errors)
         finally:
             self._is_stopped.set()
             raise_first(self._errors)  # a client's error must not be hidden by one of the block
@@ -275,12 +314,14 @@ class WorkloadRun:
     def _repeat_in_rounds(self, action: Callable[[], None], began_ns: int, round_ns: int) -> None:
         """Call `action` at the start of each round, until the clients stop. Skip the rounds that a slow call misses."""
         round_start_ns = 0
+        self._is_stopped.wait(max(0, began_ns - time.monotonic_ns()) / NS_PER_S)
         while not self._is_stopped.is_set():
             with suppress(NoResultError):
                 action()
             elapsed_ns = time.monotonic_ns() - began_ns
             while round_start_ns <= elapsed_ns:
-                slowed_ns = round_start_ns // _TAIL_DIVISOR if self._is_work_over.is_set() else 0
+                may_slow_down = self._is_work_over.is_set() and self._settings.available is None
+                slowed_ns = round_start_ns // _TAIL_DIVISOR if may_slow_down else 0
                 round_start_ns += max(round_ns, slowed_ns)
             self._is_stopped.wait((round_start_ns - elapsed_ns) / NS_PER_S)
 
@@ -329,7 +370,7 @@ class WorkloadRun:
         self._settings = self._settings._replace(members=members)
         moving = [client for client in self._clients if client.member in refusing]
         for client in moving:
-            client._connection = self._connect(members[0])  # noqa: SLF001  # as above
+            client._connection = self._connect(self._client_class, members[0])  # noqa: SLF001  # as above
             client.member = members[0]
         return moving
 
@@ -340,7 +381,7 @@ class WorkloadRun:
         return is_up_to_date
 
     def _fail_to_recover(self, member: str, symptom: str) -> NoReturn:
-        note = f"{self._settings.recovery_seconds} s after the faults, {member} {symptom}. {_SLOW_RECOVERY_ADVICE}"
+        note = f"{self._settings.recovery_seconds} s after the faults, {member} {symptom}. {SLOW_RECOVERY_ADVICE}"
         at_member = [operation for operation in self._recorder.operations if operation.member == member]
         # An operation without an outcome is the usual cause, such as a lost `release`.
         unanswered = [operation for operation in self._recorder.operations if operation.end is None]
@@ -348,26 +389,33 @@ class WorkloadRun:
 
     def _judge(self) -> Judgement | None:
         """Return the workload's judgement, unless it is a `Fail`."""
-        judgement: object = self._workload.judge(list(self._recorder.operations))
-        if judgement is None:
-            return None
-        if not isinstance(judgement, Judgement):
-            rule = f"`judge` must return a `sim.checks.Judgement`, or use `assert`. It returns {shown(judgement)}"
-            raise ArgumentError(WHERE, rule)
-        # Reading the outcome of a vacuous judgement would reject the example before the lagging members are reported.
-        if not judgement.is_vacuous and judgement.outcome == "Fail":
+        judgement = checked_judgement(self._workload.judge(list(self._recorder.operations)), "judge")
+        if judgement is not None and is_violation(judgement):
             self._fail(judgement, AssertionError)
         return judgement
 
     def _fail(self, judgement: Judgement, error_class: type[Exception]) -> NoReturn:
-        """Record the proof for the report, and raise. Failures with different error classes are shrunk separately."""
         ids = self._recorder.ids_of(judgement.operations)
-        record(WORKLOAD_FAILED, note=judgement.note, operations=ids, reasons=judgement.reasons)
-        error = error_class(judgement.note)
-        add_mark(error, ErrorMark.WORKLOAD_VERDICT)
-        raise error
+        fail(judgement.note, error_class, operations=ids, reasons=judgement.reasons)
 
     # --- the availability ------------------------------------------------------------------------------------------
+
+    def _check_claim_of_availability(self, ids: range, end_ns: int) -> dict[str, bool]:
+        """Judge the operations of the second phase, which has lasted until `end_ns`. Return an entry of `RulesJudged`."""
+        settings = self._settings
+        if settings.available is None:
+            return {}
+        attempts = []
+        for number in ids:
+            operation = self._recorder.operations[number]
+            ended_ns = self._recorder.given_up_ns.get(number, operation.end or end_ns)
+            attempts.append(Attempt(operation, ended_ns, self._workload.is_write(operation)))
+        faults = call_orchestrator(GetFaultPeriods(time.monotonic_ns()), list[FaultPeriod])
+        judge = AvailabilityJudge(settings.available.seconds, self._all_members, settings.expendable, faults)
+        if (judgement := judge.violation(attempts)) is not None:
+            self._fail(judgement, error_of_rule(AVAILABILITY_RULE))
+        writes_ns = [attempt.operation.start for attempt in attempts if attempt.is_write]
+        return {AVAILABILITY_RULE: bool(writes_ns) and judge.has_applied(attempts[0].operation.start, writes_ns[-1])}
 
     def _check_availability(self, calls: Collection[str], since: int) -> None:
         """Work until each of `calls` has succeeded at each member, counting from the operation with the id `since`.
@@ -399,7 +447,7 @@ class WorkloadRun:
         failure = failures[-1]
         when = f"within {self._settings.recovery_seconds} s after the faults"
         if failure.call in missing_calls(None):
-            note = f"{self._why_no_success(failure.call, when).rstrip('.')}. {_SLOW_RECOVERY_ADVICE}"
+            note = f"{self._why_no_success(failure.call, when).rstrip('.')}. {SLOW_RECOVERY_ADVICE}"
         else:
             error = self._recorder.last_errors[failure.call][str(failure.member)].rstrip(".")
             note = f"no `{failure.call}` has succeeded at {failure.member} {when}, unlike at other members. "

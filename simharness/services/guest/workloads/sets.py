@@ -1,11 +1,13 @@
 """The set workload."""
 
+import random
 from collections.abc import Sequence
 
 from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.recording_client import RecordingClient
 from simharness.services.guest.workloads.workload import (
     Workload,
+    deletable_values,
     possible_arguments,
     successful,
     violation,
@@ -24,6 +26,7 @@ class Set(Workload):
 
     - `add(value)` adds an integer.
     - `read_all()` returns a list or a set of the integers.
+    - `delete(value)` is optional. It removes an element, which no member may have in the end.
 
     Source: Jepsen's `set` workload.
 
@@ -31,20 +34,26 @@ class Set(Workload):
         >>> workload = sim.workloads.Set()
     """
 
-    calls = (Call("add", ("value",)), Call("read_all", returns=list[int]))
+    calls = (Call("add", ("value",)), Call("read_all", returns=list[int]), Call("delete", ("value",), is_optional=True))
+    allows_compaction = True
 
     def step(self, client: RecordingClient) -> None:
-        """Add a new element."""
-        client.add(client.unique_value())
+        """Add a new element, or sometimes delete one."""
+        if hasattr(client, "delete") and not random.randrange(4) and (values := deletable_values(client, "add")):
+            client.delete(random.choice(values))
+        else:
+            client.add(client.unique_value())
 
     def finish(self, client: RecordingClient) -> bool:
-        """Read the set, and return whether it has every acknowledged element."""
+        """Read the set, and return whether it shows every acknowledged change."""
         elements = set(client.read_all())
-        return all(add.argument in elements for add in successful(client.history, "add"))
+        history = client.history
+        deleted = [delete.argument for delete in successful(history, "delete")]
+        return elements.issuperset(_required_values(history)) and elements.isdisjoint(deleted)
 
     def judge(self, history: Sequence[Operation]) -> Judgement:
         """Compare the last read of each client with the additions."""
-        acknowledged = [add.argument for add in successful(history, "add")]
+        acknowledged = _required_values(history)
         attempted = possible_arguments(history, "add")
         last_reads = {read.client: read for read in successful(history, "read_all")}
         for read in last_reads.values():
@@ -56,4 +65,12 @@ class Set(Workload):
                 headline = "an acknowledged write is lost" if lost else "the set has an element that was not added"
                 note = f"{headline} at {read.member} ({judgement.note})"
                 return violation(note, *with_argument(history, "add", first), read)
+            for delete in successful(history, "delete"):
+                if delete.argument in read.result:
+                    return violation(f"a deleted element is still at {read.member}", delete, read)
         return Judgement("Pass", f"none of {len(acknowledged)} acknowledged elements is lost")
+
+
+def _required_values(history: Sequence[Operation]) -> list[int]:
+    deleted = set(possible_arguments(history, "delete"))
+    return [add.argument for add in successful(history, "add") if add.argument not in deleted]

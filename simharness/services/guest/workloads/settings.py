@@ -1,15 +1,19 @@
 """Validate the options of `world.check_workload`."""
 
+import inspect
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from simharness.services.guest.workloads.availability import Availability
 from simharness.services.guest.workloads.client_class import WHERE
 from simharness.services.system.definitions import ServiceSystem, as_tuple
+from simharness.simulator.checks.histories.operations import Operation
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
 
 _MIN_DEFAULT_CLIENTS: Final = 3
+StatusRule = Callable[[Sequence[Operation]], object]
 
 
 class WorkloadSettings(NamedTuple):
@@ -21,6 +25,17 @@ class WorkloadSettings(NamedTuple):
     timeout_seconds: float | None
     recovery_seconds: float
     followers_write: bool
+    rules: Mapping[str, StatusRule]
+    """The user's rules about statuses, by name."""
+    available: Availability | None
+    expendable: Sequence[str]
+    """The peers of the service that `available` can do without."""
+    peers: Sequence[str]
+    """The peers of all services."""
+    subject: str
+    """The service whose replicas are exactly the members, if there is one."""
+    rejoin_envs: Mapping[str, Mapping[str, str] | None]
+    """The option `rejoin_env` of each member."""
 
 
 def checked_settings(
@@ -29,6 +44,8 @@ def checked_settings(
     clients: int | None,
     *,
     followers_write: object,
+    rules: object,
+    available: object,
     **durations: Any,
 ) -> WorkloadSettings:
     """Return the settings. `durations` are the options in seconds.
@@ -53,4 +70,40 @@ def checked_settings(
             raise ArgumentError(f"{WHERE}({name})", f"must be a positive number, not {shown(seconds)}")
     if not isinstance(followers_write, bool):
         raise ArgumentError(f"{WHERE}(followers_write)", f"must be True or False, not {shown(followers_write)}")
-    return WorkloadSettings(peers, clients, followers_write=followers_write, **durations)
+    if available is not None and not isinstance(available, Availability):
+        rule = f"must be a claim, such as `sim.workloads.Availability(seconds=10)`, not {shown(available)}"
+        raise ArgumentError(f"{WHERE}(available)", rule)
+    expendable = system.peers(available.despite) if available and available.despite else ()
+    if set(peers) <= set(expendable):
+        raise ArgumentError(f"{WHERE}(available)", "`despite` must leave a member that can take the writes")
+    return WorkloadSettings(
+        peers,
+        clients,
+        followers_write=followers_write,
+        rules=_named_rules(rules),
+        available=available,
+        expendable=expendable,
+        peers=list(system.by_peer),
+        subject=next((name for name in system.services if set(system.peers(name)) == set(peers)), ""),
+        rejoin_envs={peer: system.by_peer[peer].rejoin_env for peer in peers},
+        **durations,
+    )
+
+
+def _named_rules(rules: object) -> dict[str, StatusRule]:
+    if not isinstance(rules, list | tuple) or not all(map(_is_rule, rules)):
+        rule = f"must be a list of plain functions, each of which takes the polls, not {shown(rules)}"
+        raise ArgumentError(f"{WHERE}(rules)", rule)
+    names = [getattr(rule, "__name__", "") for rule in rules]
+    return {
+        name if name.isidentifier() and names.count(name) == 1 else f"rule {number}": rule
+        for number, (name, rule) in enumerate(zip(names, rules, strict=True), 1)
+    }
+
+
+def _is_rule(rule: Any) -> bool:
+    try:
+        inspect.signature(rule).bind([])
+    except (TypeError, ValueError):
+        return False
+    return not (inspect.iscoroutinefunction(rule) or inspect.isgeneratorfunction(rule))

@@ -39,6 +39,8 @@ class Workload(ABC):
     """The methods of the client class."""
     lag_symptom: str = "is not up to date"
     """Describes a member for which `finish` still returns False at the deadline."""
+    allows_compaction: bool = False
+    """Whether a preset may discard the store's history of changes. Its clients must then not depend on old revisions."""
 
     def __init_subclass__(cls) -> None:
         """Check the class attributes now, and the arguments of the constructor at each call."""
@@ -46,6 +48,14 @@ class Workload(ABC):
         check_attributes(cls, Workload)
         if "__init__" in cls.__dict__:
             checked(cls)
+
+    def is_write(self, operation: Operation) -> bool:
+        """Tell whether a claim of availability covers an operation. By default, it covers the calls without a result.
+
+        If all calls have a result, it covers them all.
+        """
+        writes = [call.name for call in self.calls if call.returns is None]
+        return not writes or operation.call in writes
 
     @abstractmethod
     def step(self, client: RecordingClient) -> None:
@@ -87,6 +97,13 @@ def successful(history: Iterable[Operation], call: str) -> list[Operation]:
 def possible_arguments(history: Iterable[Operation], call: str) -> list[Any]:
     """Return the argument of each operation of one call that may have happened."""
     return [operation.argument for operation in history if operation.call == call and not operation.is_refused]
+
+
+def deletable_values(client: RecordingClient, call: str) -> list[Any]:
+    """Return the values that a client has written with `call`, and has not tried to delete."""
+    history = [operation for operation in client.history if operation.client == client.name]
+    tried = {operation.argument for operation in history if operation.call == "delete"}
+    return [write.argument for write in successful(history, call) if write.argument not in tried]
 
 
 def with_argument(history: Iterable[Operation], call: str, argument: object) -> list[Operation]:

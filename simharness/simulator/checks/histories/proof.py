@@ -13,6 +13,7 @@ from simharness.simulator.checks.histories.linearizability import NOT_LINEARIZAB
 from simharness.simulator.checks.histories.operations import (
     EVENT,
     INVOKE,
+    STATUS_EVENT,
     Operation,
     call_text,
     client_text,
@@ -40,6 +41,8 @@ class RecordedOperation(NamedTuple):
     @property
     def times(self) -> str:
         """When the client began the operation, and when it got the reply or gave up."""
+        if self.completion is self.invocation:  # a poll has one event
+            return seconds(self.invocation.at_ns)
         end = "?" if self.completion is None else seconds(self.completion.at_ns)
         return f"{seconds(self.invocation.at_ns)} to {end}"
 
@@ -54,7 +57,7 @@ class RecordedOperation(NamedTuple):
     @property
     def call_text(self) -> str:
         """The call with its result or error. A long text loses its middle."""
-        has_result = self.completion is not None and "result" in self.completion.event
+        has_result = self.completion is not None and not self.completion.event.keys().isdisjoint(("result", "status"))
         text = call_text(self.operation if has_result else replace(self.operation, result="ok"))
         if self.completion is not None and (error := self.completion.event.get("error")):
             text += f" ({error})"
@@ -138,7 +141,7 @@ def proof_of(verdict: Verdict, events: Sequence[Event]) -> Proof | None:
 
     Args:
         verdict: Any verdict of the run.
-        events: At least the run's `Operation`, `WorkloadFailed` and `ProgramFailed` events.
+        events: At least the run's `Operation`, `MemberStatus`, `WorkloadFailed` and `ProgramFailed` events.
     """
     if verdict.outcome != "Fail":
         return None
@@ -161,4 +164,12 @@ def _proof_of_workload(violation: Mapping[str, Any], events: Sequence[Event]) ->
     history = recorded_operations(events)
     operation_by_id = {recorded.invocation.event.get("id"): recorded for recorded in history}
     operations = [operation_by_id[operation_id] for operation_id in violation["operations"]]
+    polls = {event.event["id"]: event for event in events if event.kind == STATUS_EVENT}
+    operations += [_as_operation(polls[poll_id]) for poll_id in violation.get("statuses", ())]
     return Proof(violation["note"], operations, history, violation["reasons"])
+
+
+def _as_operation(poll: Event) -> RecordedOperation:
+    status = ", ".join(f"{name}={value}" for name, value in poll.event["status"].items())
+    fields = {"member": poll.event["member"], "result": status, "start": poll.at_ns, "end": poll.at_ns}
+    return RecordedOperation(Operation(client="poll", call="status", **fields), poll, poll)

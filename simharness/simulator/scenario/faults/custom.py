@@ -7,7 +7,7 @@ faults have one form: they hit the peer in `peer`, and are over after `duration_
 
 import re
 from collections.abc import Mapping
-from typing import Any, Final, Self
+from typing import Any, ClassVar, Final, Self
 
 import msgspec
 
@@ -31,6 +31,8 @@ class CustomFault(PeerMutation, frozen=True, kw_only=True):
 
     plan_weight = 12  # a test that names its own fault wants to see it
     strike_event = FAULT_APPLIED
+    must_have_effect: ClassVar[bool] = True
+    """Whether a search is vacuous if no fault of the class has had an effect."""
 
     def over_ns(self) -> int:
         """Return the end of `duration_ns`, or `at_ns` if the class has no such field."""

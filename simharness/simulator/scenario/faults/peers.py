@@ -1,7 +1,7 @@
 """The faults that stop, restart, pause or slow down a peer, or make its clock wrong."""
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Literal, Self
+from typing import ClassVar, Literal, Self
 
 import msgspec
 
@@ -292,6 +292,12 @@ class ProcessSignal(PeerStop, frozen=True, kw_only=True, tag="process_signal"):
     peer: str
     grace_ns: int | None = None
     """Send SIGKILL if the process is still running after this time. None to wait forever."""
+
+    changes_program: ClassVar[bool] = False
+    """Whether the peer then starts a newer program, which it can do only once.
+
+    :meta private:
+    """
 
     def take_effect(self, run: Controls, /) -> None:
         """Tell the host, and schedule the SIGKILL."""

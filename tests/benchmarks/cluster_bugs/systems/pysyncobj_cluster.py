@@ -32,7 +32,10 @@ class Client:
         return self.call("cas", key, expected, new)
 
     def is_leader(self):
-        return self.call("is_leader")
+        return self.call("status")["is_leader"]
+
+    def status(self):
+        return sim.workloads.Status(**self.call("status"))
 
     def close(self):
         self.replies.close()

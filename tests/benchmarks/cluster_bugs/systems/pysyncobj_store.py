@@ -41,9 +41,11 @@ class Handler(socketserver.StreamRequestHandler):
 
     def perform(self, call, *arguments):
         store = self.server.store
-        if call == "is_leader":
+        if call == "status":  # without the term, which PySyncObj does not keep across a restart
             status = store.getStatus()
-            return status["leader"] == status["self"]
+            is_leader = status["leader"] == status["self"]
+            follows = status["leader"].host if status["leader"] and not is_leader else None
+            return {"is_leader": is_leader, "follows": follows, "index": status["commit_idx"]}
         return getattr(store, call)(*arguments, sync=True, timeout=3)
 
 

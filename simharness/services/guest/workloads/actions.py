@@ -1,0 +1,142 @@
+"""Perform the operator actions that the nemesis asks for.
+
+An action is a method of the client class or of the members' preset. Each runs in its own thread, so actions
+overlap with each other and with faults. One more action, `replace_member`, consists of two methods.
+"""
+
+import threading
+from collections.abc import Callable
+from typing import Final
+
+from simharness.processes.guest.unmocked import sleep
+from simharness.processes.shared.service_events import ACTION_ENDED, ActionOutcome
+from simharness.services.guest.peer_channel import call, record
+from simharness.services.guest.readiness import ServiceNotReadyError
+from simharness.services.guest.workloads.calls import Call
+from simharness.services.guest.workloads.client_class import ADD_MEMBER, REMOVE_MEMBER, ClientClass
+from simharness.services.guest.workloads.connection import Connection, NoResultError
+from simharness.services.guest.workloads.settings import WorkloadSettings
+from simharness.services.guest.workloads.verdicts import SLOW_RECOVERY_ADVICE, fail
+from simharness.services.shared.operator_faults import REPLACE_MEMBER, Action
+from simharness.services.shared.world_requests import GetFaultTimeLeft, ReplaceDisk
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation
+from simharness.support.units import NS_PER_S
+
+_RETRY_SECONDS: Final = 0.5
+_MIN_MEMBERS_TO_REPLACE: Final = 3
+"""The others must form a majority."""
+
+
+class Actions:
+    """The actions of one run. The client's methods take precedence over those of the preset.
+
+    Args:
+        client: The user's class.
+        preset: The operator class of the members' preset, if they have one.
+        settings: The options of the workload.
+        connect: Returns a new connection to a member.
+        inject: `World.inject`.
+    """
+
+    def __init__(
+        self,
+        client: ClientClass,
+        preset: ClientClass | None,
+        settings: WorkloadSettings,
+        connect: Callable[[ClientClass, str], Connection],
+        inject: Callable[[Mutation], None],
+    ) -> None:
+        self._settings = settings
+        self._connect = connect
+        self._inject = inject
+        self._classes = dict.fromkeys(client.actions, client)
+        """The class that performs each action."""
+        if client.has(REMOVE_MEMBER):
+            self._classes[REPLACE_MEMBER] = client
+        if preset is not None:
+            self._classes |= {name: preset for name in preset.actions if not client.mentions(name)}
+            if preset.has(REMOVE_MEMBER) and not client.mentions(REMOVE_MEMBER.name):
+                self._classes[REPLACE_MEMBER] = preset
+        if len(settings.members) < _MIN_MEMBERS_TO_REPLACE:
+            self._classes.pop(REPLACE_MEMBER, None)
+        self._idle: dict[tuple[ClientClass, str], list[Connection]] = {}
+        self._replacing = threading.Lock()
+
+    @property
+    def names(self) -> list[str]:
+        """The actions that can be performed."""
+        return list(self._classes)
+
+    def perform(self, action: Action) -> bool:
+        """Perform an action, record its outcome, and return whether it may have had an effect.
+
+        Raises:
+            ValueError: If the workload has no such action or member.
+            ServiceNotReadyError: If a removed member cannot be added again.
+        """
+        if action.name not in self._classes or action.peer not in self._settings.members:
+            offer = f"{', '.join(self.names) or 'no action'} at {', '.join(self._settings.members)}"
+            raise ValueError(f"there is no action {action.name!r} at {action.peer}; the workload has {offer}")
+        outcome = ActionOutcome.DONE
+        reason = ""
+        try:
+            if action.name == REPLACE_MEMBER:
+                self._replace(action.peer, (action.duration_ns or 0) / NS_PER_S)
+            else:
+                self._call(self._classes[action.name], action.peer, Call(action.name))
+        except NoResultError as error:
+            outcome = ActionOutcome.REFUSED if error.is_refused else ActionOutcome.UNKNOWN
+            reason = str(error)
+        fields = {"name": action.name, "peer": action.peer, "due_ns": action.at_ns}
+        record(ACTION_ENDED, **fields, outcome=outcome.value, error=reason)
+        return outcome is not ActionOutcome.REFUSED
+
+    def _call(self, client_class: ClientClass, member: str, method: Call, *arguments: str) -> None:
+        idle = self._idle.setdefault((client_class, member), [])
+        connection = idle.pop() if idle else self._connect(client_class, member)
+        try:
+            connection.call(method, *arguments)
+        finally:
+            idle.append(connection)
+
+    def _replace(self, member: str, seconds: float) -> None:
+        """Remove a member, and add it again. Once the removal may have happened, only the end of the test stops that."""
+        if not self._replacing.acquire(blocking=False):
+            raise NoResultError(RuntimeError("another member is being replaced"), is_refused=True)
+        try:
+            errors = self._ask_others(REMOVE_MEMBER, member)
+            if errors and all(error.is_refused for error in errors):
+                raise errors[-1]
+            if errors:
+                self._insist(REMOVE_MEMBER, member)
+            sleep(seconds)
+            rejoin_env = self._settings.rejoin_envs[member]
+            if rejoin_env is not None:
+                self._inject(PeerKill(peer=member))
+                call(ReplaceDisk(member, dict(rejoin_env)))
+            self._insist(ADD_MEMBER, member)
+            if rejoin_env is not None:
+                self._inject(PeerResurrect(peer=member))
+        finally:
+            self._replacing.release()
+
+    def _ask_others(self, method: Call, member: str) -> list[NoResultError]:
+        """Call a method at each other member, until it succeeds. Return the errors if it never does."""
+        errors = []
+        for other in self._settings.members:
+            try:
+                if other != member:
+                    self._call(self._classes[REPLACE_MEMBER], other, method, member)
+                    return []
+            except NoResultError as error:
+                errors.append(error)
+        return errors
+
+    def _insist(self, method: Call, member: str) -> None:
+        seconds = self._settings.recovery_seconds
+        while errors := self._ask_others(method, member):
+            if not call(GetFaultTimeLeft(round(seconds * NS_PER_S)), int):
+                note = f"`{method.name}({member!r})` has not succeeded within {seconds} s after the faults"
+                fail(f"{note}. The last error: {errors[-1]}. {SLOW_RECOVERY_ADVICE}", ServiceNotReadyError)
+            sleep(_RETRY_SECONDS)
