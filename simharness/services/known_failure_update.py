@@ -71,8 +71,8 @@ def update_for_test(
         raise OutdatedError("it is not a service test's file")
 
     if settings is not None:
-        saved_settings = provenance.settings if provenance else {}
-        current = settings.apply(current, {key: decode_choices(word) or () for key, word in saved_settings.items()})
+        saved_settings = provenance.settings if provenance else ()
+        current = settings.apply(current, {key: decode_choices(word) or () for key, word in saved_settings})
 
     trial = table_of(saved).consistency
     arguments = table_of(current).arguments | _still_drawable(table_of(saved).arguments, drawn, choices)

@@ -41,7 +41,7 @@ class ServiceOrigin(DrawnOrigin):
 
     def provenance(self, scenario: Scenario) -> Provenance:
         """Return what a later session needs to draw the arguments and the settings again."""
-        settings = {key: encode_choices(choices) for key, choices in self.selection.items()}
+        settings = tuple([(key, encode_choices(choices)) for key, choices in self.selection.items()])
         return structs.replace(super().provenance(scenario), settings=settings)
 
     @property

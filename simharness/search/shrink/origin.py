@@ -44,8 +44,8 @@ class Provenance(Struct, frozen=True, kw_only=True):
     """`duration_ns` of the base, then `max_duration_ms` and `quiet_ms` of the property."""
     quiet_from_ns: int | None = None
     """The start of the final phase without faults, if there was one."""
-    settings: dict[str, str] = {}
-    """The encoded choices of each setting of a service that is not at its default."""
+    settings: tuple[tuple[str, str], ...] = ()
+    """The key and the encoded choices of each setting of a service that is not at its default."""
 
 
 def fingerprint(value: object) -> str:
