@@ -47,9 +47,9 @@ class Reach(msgspec.Struct, kw_only=True, omit_defaults=True):
         if done := [f"{name} {count}" for name, count in self.actions.items() if count]:
             yield f"Actions that took effect: {', '.join(done)}."
         if self.settings:
-            settings = [f"{text} in {count}" for text, count in sorted(self.settings.items())]
+            settings = [f"{text} ({count})" for text, count in sorted(self.settings.items())]
             omitted = f" and {len(settings) - _MAX_SETTINGS} more" if len(settings) > _MAX_SETTINGS else ""
-            yield printable(f"Drawn settings, with their examples: {', '.join(settings[:_MAX_SETTINGS])}{omitted}.")
+            yield printable(f"Drawn settings (examples): {', '.join(settings[:_MAX_SETTINGS])}{omitted}.")
         if held := [name for name, count in self.rules.items() if count]:
             yield f"Rules that held: {', '.join(held)}."
             if idle := [name for name, count in self.rules.items() if not count]:
@@ -84,7 +84,12 @@ def reach_of(run: Run) -> Reach:
 
 def drawn_settings_of(scenario: Scenario) -> Iterable[str]:
     """Describe the settings of a service test's scenario that differ from their defaults."""
-    return [f"{name}: {text}" for name, service in table_of(scenario).services.items() for text in service.drawn]
+    services = table_of(scenario).services
+    return [
+        f"{text} of {name}" if len(services) > 1 else text
+        for name, service in services.items()
+        for text in service.drawn
+    ]
 
 
 def _sum(first: Mapping[str, int], second: Mapping[str, int]) -> dict[str, int]:

@@ -57,6 +57,8 @@ It is None if the previous leader has denied its role. A sharded system adds the
 """
 MEMBERS_AGREE: Final = "MembersAgree"
 """The members that answer their polls have begun or ceased to `agree` on their leaders."""
+ACTION_BEGAN: Final = "ActionBegan"
+"""An action at `peer` has connected, and its method is called."""
 ACTION_ENDED: Final = "ActionEnded"
 """The action `name` at `peer`, which began at `due_ns`, has an `outcome`. Unless it is done, `error` says why."""
 RULES_JUDGED: Final = "RulesJudged"
@@ -143,6 +145,7 @@ def is_test_event(kind: str) -> bool:
         LEADER_NAMED,
         STATUS_EVENT,
         MEMBERS_AGREE,
+        ACTION_BEGAN,
         ACTION_ENDED,
         RULES_JUDGED,
         WORKLOAD_ENDED,

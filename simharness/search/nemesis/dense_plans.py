@@ -5,7 +5,7 @@ It differs from the plans of `plans.py` in five ways:
 - It draws new kinds every few incidents.
 - Most incidents follow an outage of the leader that has lasted until its successor took over.
 - It usually has *noise*: a second series of short faults that leave the members running and connected.
-- It has the workload's operator actions, and aims faults at them; see `action_plans.py`.
+- It has the workload's operator actions, and aims faults at rare moments; see `action_plans.py`.
 - Its background lasts for the whole window, and may be a long outage.
 """
 
@@ -15,7 +15,7 @@ from typing import Final
 
 from simharness.search.draws._hypothesis import Draws
 from simharness.search.draws.numbers import POOL, seeds
-from simharness.search.nemesis.action_plans import draw_action_series, draw_aim, draw_lone_actions
+from simharness.search.nemesis.action_plans import draw_action_plan, draw_aim, draw_lone_actions
 from simharness.search.nemesis.plans import (
     HALTS,
     MAX_KINDS,
@@ -48,7 +48,6 @@ _MILD_DELAYS_MS: Final = (20, 50, 100)
 _HAS_NOISE: Final = (True, True, True, False)
 _NOISE_LENGTH_MS: Final = 500
 _NOISE_INCIDENTS: Final = 24
-_IS_ACTION_SERIES: Final = (False, True)
 _HAS_LONE_ACTIONS: Final = (True, True, False)
 
 
@@ -56,6 +55,11 @@ def draw_dense_plan(draws: Draws, window: Window) -> Plan:
     """Draw several series of incidents, and the noise. The due kinds join the first series, or else make the noise."""
     if window.is_quiet and (outage := _draw_long_outage(draws, window)):
         return Plan(outage, start_ms=0, incidents=())
+    outage_kinds = [kind for kind in window.fault_kinds if issubclass(fault_class(kind), OUTAGES)]
+    if window.due_action and outage_kinds and window.allowed.events == ():
+        incidents = draw_action_plan(draws, outage_kinds, window)
+        power_limit = draw_power_limit(draws, window)
+        return Plan((), 0, tuple(incidents), keeps_power_of_majority=power_limit, awaits_agreement=True)
     main_kinds = [kind for kind in window.fault_kinds if not _is_noise(kind)] or window.fault_kinds
     noise_kinds = [kind for kind in window.due_kinds if kind not in main_kinds]
     incidents = _draw_main_series(draws, main_kinds, window) if main_kinds else []
@@ -65,25 +69,18 @@ def draw_dense_plan(draws: Draws, window: Window) -> Plan:
     start_ms = min(window.failover_ms, window.work_ns // NS_PER_MS) * draws.pick(range(POOL)) // (4 * POOL)
     background = (*_draw_mild_background(draws, window), *_draw_long_outage(draws, window))
     plan = Plan(background, start_ms, tuple(incidents), tuple(noise), draw_power_limit(draws, window))
-    has_action = any(step.action for incident in incidents for step in incident.steps)
-    if window.actions and (not has_action or draws.pick(_HAS_LONE_ACTIONS)):
+    if window.actions and (window.due_action or not incidents or draws.pick(_HAS_LONE_ACTIONS)):
         plan = plan._replace(actions=tuple(draw_lone_actions(draws, window)))
     return plan._replace(awaits_agreement=not window.long_outage_ms and draws.pick((False, True)))
 
 
 def _draw_main_series(draws: Draws, main_kinds: Sequence[str], window: Window) -> list[Incident]:
     due_kinds = [kind for kind in window.due_kinds if kind in main_kinds]
-    outage_kinds = [kind for kind in main_kinds if issubclass(fault_class(kind), OUTAGES)]
-    may_aim_at_actions = window.actions and outage_kinds and window.allowed.events == ()
     # All faults of a single server hit the same peer, where a restart would crowd out the due kinds.
     incidents = [draw_incident(draws, [kind], window) for kind in due_kinds if window.has_one_server]
     incidents = [incident._replace(min_length_ms=window.failover_ms) for incident in incidents]
     # An incident seldom takes less than half a failover, so these fill the window.
     while len(incidents) * window.failover_ms * NS_PER_MS < 2 * window.work_ns:
-        if may_aim_at_actions and draws.pick(_IS_ACTION_SERIES):
-            kinds = draw_kinds(draws, outage_kinds, window)
-            incidents += draw_action_series(draws, draws.pick(list(window.actions)), kinds, window)
-            continue
         kinds = [*dict.fromkeys((*due_kinds, *draw_kinds(draws, main_kinds, window)))][:MAX_KINDS]
         due_kinds = []
         for incident in islice(cycle(draw_series(draws, kinds, window)), _SERIES_LENGTH):

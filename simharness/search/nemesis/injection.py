@@ -40,6 +40,8 @@ class StepInjector:
         """When a cut of the background ends. Until then, no other cut replaces it."""
         self._incident_has_cut = False
         """Whether the latest incident has injected a cut."""
+        self._hit: tuple[str, ...] = ()
+        """The targets of the latest incident so far."""
         self._ends_ns: dict[tuple[str, tuple[str, ...]], int] = {}
         """When the latest step of each kind and target ends."""
         self._restart_ns_by_peer: dict[str, int] = {}
@@ -60,11 +62,13 @@ class StepInjector:
     def inject_incident(self, incident: Incident, moment: Moment, target: tuple[str, ...]) -> tuple[str, ...]:
         """Inject an incident whose cue has come. `target` is that of the step before it. Return that of its last step."""
         self._incident_has_cut = False
+        self._hit = ()
         for step in incident.steps:
             at_ns = self._run.now_ns + step.delay_ms * NS_PER_MS
             if at_ns < self._window.last_ns:
                 duration_ms = min(step.duration_ms, (self._window.last_end_ns - at_ns) // NS_PER_MS)
                 target = self._inject_step(step._replace(duration_ms=duration_ms), moment, target)
+                self._hit += target
         return target
 
     def take_restarted(self) -> list[str]:
@@ -115,11 +119,10 @@ class StepInjector:
         subject = self._subject
         situation = Situation(subject.servers, subject.leader, previous_target, moment.actor, moment.receiver)
         if shards := [shard for shard in subject.shards if len(shard.members) > 1] or list(subject.shards):
-            is_sequel = step.delay_ms > 0 or step.role is Role.PREVIOUS
-            near = {moment.actor, *(previous_target if is_sequel else ())}
+            near = {moment.actor, *self._hit, *(previous_target if step.role is Role.PREVIOUS else ())}
             shard = draws.pick([shard for shard in shards if not near.isdisjoint(shard.members)] or shards)
             situation = situation._replace(leader=shard.leader, shard=shard.members)
-        return situation._replace(expendable=self._window.expendable)
+        return situation._replace(expendable=self._window.expendable, hit=self._hit)
 
     def _repairs(self, fault: Mutation, end_ns: int) -> list[Mutation]:
         allowed_ends = self._window.allowed_ends

@@ -27,6 +27,7 @@ _FAILOVERS_UNTIL_STARVED: Final = 2
 """A dense plan rests once no write has succeeded for this many failover times. Faults that only pile up test nothing new."""
 _FAILOVERS_TO_RECOVER: Final = 2
 """It rests until a write succeeds, or until its faults have been over for this many failover times."""
+_AIMS_AT_ACTION: Final = (Cue.ACTION_BEGUN, Cue.ACTION_DONE)
 
 
 class Nemesis(FaultInjector):
@@ -102,6 +103,11 @@ class _Track:
         last_start_ns = now_ns + steps[-1].delay_ms * NS_PER_MS
         self._await_cue(now_ns, last_start_ns + gap_ms * NS_PER_MS, last_start_ns + length_ms * NS_PER_MS)
 
+    def skip(self, now_ns: int) -> None:
+        """Go to the next incident, without this one."""
+        self.incident = next(self._incidents)
+        self._await_cue(now_ns, now_ns, now_ns)
+
     def _await_cue(self, now_ns: int, from_ns: int, previous_end_ns: int | None) -> None:
         """Let the next incident wait for its cue. `previous_end_ns` is None for the first incident."""
         cue = self.incident.cue
@@ -109,14 +115,14 @@ class _Track:
         self.waits_from_ns = self.waits_until_ns = from_ns
         if cue is Cue.EVENT:
             self.waits_until_ns = self._window.last_ns  # a test that names its events wants no faults at other times
-        elif cue is Cue.REPLY and self._window.failover_ms:
+        elif cue in (Cue.REPLY, Cue.WRITE) and self._window.failover_ms:
             self.waits_until_ns += _FAILOVERS_TO_RECOVER * self._window.failover_ms * NS_PER_MS
         elif cue is Cue.MESSAGE and self._window.message_sites:
             self.waits_until_ns += self._window.work_ns + _LATE_WORK_NS
         elif cue in (Cue.MESSAGE, Cue.REPLY):
             self.waits_until_ns += _CUE_TIMEOUT_NS
         elif cue is not Cue.TIME and previous_end_ns is not None:
-            # Only the previous incident can cause a change of leader or a restart, so do not miss it.
+            # Only the previous incident can cause a change of leader, a restart or an action, so do not miss it.
             self._cues_to_skip = 0
             self.waits_from_ns = now_ns
             self.waits_until_ns = previous_end_ns + _CUE_TIMEOUT_NS
@@ -180,6 +186,8 @@ class _Execution:
             moment = track.cue_among(usable, now_ns)
             if moment is None and is_working and now_ns >= track.waits_until_ns:
                 moment = Moment(Cue.TIME)
-            if moment is not None:
+            if any(each.cue is Cue.ACTION_REFUSED for each in usable) and track.incident.cue in _AIMS_AT_ACTION:
+                track.skip(now_ns)
+            elif moment is not None:
                 track.previous_target = self._injector.inject_incident(track.incident, moment, track.previous_target)
                 track.move_on(now_ns)

@@ -54,6 +54,8 @@ class Role(Enum):
     ALL = auto()
     PREVIOUS = auto()
     """The target of the previous step."""
+    OTHER = auto()
+    """A member that no earlier step of the incident has hit."""
     EXPENDABLE = auto()
     """The peers without which the test claims to stay available."""
     ACTOR = auto()
@@ -74,8 +76,13 @@ class Cue(Enum):
     LEADER_CHANGE = auto()
     RESTART = auto()
     """A peer is back, and has yet to recover."""
-    ACTION = auto()
-    """An operator action has ended."""
+    WRITE = auto()
+    """A workload's write has succeeded."""
+    ACTION_BEGUN = auto()
+    """An operator action has connected to its member."""
+    ACTION_DONE = auto()
+    ACTION_REFUSED = auto()
+    """No incident waits for this. It cancels a fault that would be aimed at the action."""
     EVENT = auto()
     """An event that the test has named with `sim.after_events`."""
 
@@ -175,6 +182,8 @@ class Window(NamedTuple):
     """The service of each peer that loses unsynced data in a restart."""
     actions: Mapping[str, PeerMutation] = MappingProxyType({})
     """If the window is dense: a fault for each operator action, without its time and its peer."""
+    due_action: str = ""
+    """If set, the window gets an action plan, which begins with this action."""
     operated: tuple[str, ...] = ()
     """The peers at which actions run."""
     outdated: tuple[str, ...] = ()

@@ -37,6 +37,8 @@ class Situation(NamedTuple):
     shard: tuple[str, ...] = ()
     """In a sharded system, the members of the leader's group."""
     expendable: tuple[str, ...] = ()
+    hit: tuple[str, ...] = ()
+    """The targets of the incident's earlier steps."""
 
 
 class _Reach(Enum):
@@ -72,6 +74,7 @@ def peers_in_role(role: Role, situation: Situation, state: FaultState, draws: Dr
         Role.MAJORITY: either_side[: len(members) // 2 + 1],
         Role.ALL: members,
         Role.PREVIOUS: situation.previous,
+        Role.OTHER: sorted(either_side, key=lambda peer: (peer in situation.hit, peer not in situation.shard))[:1],
         Role.EXPENDABLE: situation.expendable,
         Role.ACTOR: ends_of_cue[:1],
         Role.RECEIVER: [peer for peer in ends_of_cue if peer == situation.receiver] or others[:1],

@@ -5,6 +5,7 @@ also have served a write. Only cuts and pauses count, because the members must n
 The result only sets the length of later faults.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from operator import attrgetter
@@ -14,7 +15,7 @@ from simharness.processes.shared.service_events import FAULTS_BEGAN, LEADER_NAME
 from simharness.search.faults.effects import Effects, LeaderChange
 from simharness.search.nemesis.leaders import Leaders
 from simharness.services.faults.planned_example import WorkloadOutline
-from simharness.simulator.checks.histories.operations import EVENT, INVOKE
+from simharness.simulator.checks.histories.operations import EVENT, INVOKE, STATUS_EVENT
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.scenario.faults.network import Cut, Heal
 from simharness.simulator.scenario.faults.peers import PeerPause
@@ -51,10 +52,17 @@ def outline_of_workload(effects: Effects, cluster: Sequence[str]) -> WorkloadOut
     slowest_call_ns = max(
         _call_times_ns(record for record in events if record.virtual_time_ns >= block.virtual_time_ns)
     )
-    leader = changes[-1].peer if changes and cluster else None
-    fields = block.event
+    # In a sharded system, a group of one member would never show a failover.
+    polls = [record.event for record in events if record.event["kind"] == STATUS_EVENT]
+    sizes = Counter(group for group, _ in {(poll["status"].get("group", ""), poll["member"]) for poll in polls})
+    leader = max(reversed(changes), key=lambda change: sizes[change.group]).peer if changes and cluster else None
     return WorkloadOutline(
-        fields["workload"], slowest_call_ns, leader, fields["subject"], fields.get("available_ns", 0)
+        work_ns=block.event["workload"],
+        slowest_call_ns=slowest_call_ns,
+        leader=leader,
+        subject=block.event["subject"],
+        actions=tuple(block.event["actions"]),
+        available_ns=block.event.get("available_ns", 0),
     )
 
 

@@ -64,8 +64,9 @@ class WorkloadOutline(NamedTuple):
     leader: str | None = None
     """The known or guessed leader, if the members form a cluster."""
     subject: str = ""
+    actions: tuple[str, ...] = ()
     available_ns: int = 0
-    """These two are as in `FaultsBegan`."""
+    """These three are as in `FaultsBegan`."""
 
 
 class Outline(NamedTuple):
@@ -99,6 +100,8 @@ class PlanChoices(NamedTuple):
     """The duration of an outage in the background, or 0 for none."""
     search_seed: int = 0
     """Decides which kinds share a turn."""
+    due_action: str = ""
+    """If set, the plan is an action plan that begins with this action."""
     is_quiet: bool = False
     """Whether the long outage is the only fault, so that a claim of availability applies to it."""
 

@@ -32,6 +32,8 @@ from simharness.processes.shared.interactions import (
 )
 from simharness.processes.shared.program_events import program_output
 from simharness.processes.shared.service_events import (
+    ACTION_BEGAN,
+    ACTION_ENDED,
     FAULT_WITHOUT_EFFECT,
     FAULTS_BEGAN,
     FAULTS_ENDED,
@@ -39,6 +41,7 @@ from simharness.processes.shared.service_events import (
     MEMBERS_AGREE,
     TEST_PEER,
     WORKLOAD_ENDED,
+    ActionOutcome,
 )
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.state import FaultState
@@ -149,15 +152,26 @@ class ServiceSubject:
         return moments
 
     def _read(self, record: EventRecord) -> Iterator[Moment]:
-        kind = record.event["kind"]
         if (visit := interaction_of(record.event)) is not None:
             yield from self._moments_of(visit)
         elif record.host_id == TEST_PEER:
-            self._follow_test(record)
-            if kind == FAULT_APPLIED and record.event["fault"] == Action.kind:
-                yield Moment(Cue.ACTION, record.event["peer"])
+            yield from self._moments_of_test(record)
         elif self._choices.failover_ms and _NEW_LEADER_LINE.search(program_output(record.event) or ""):
             yield Moment(Cue.LEADER_CHANGE, record.host_id)
+
+    def _moments_of_test(self, record: EventRecord) -> Iterator[Moment]:
+        event = record.event
+        if event["kind"] == ACTION_BEGAN:
+            yield Moment(Cue.ACTION_BEGUN, event["peer"])
+        elif event["kind"] == ACTION_ENDED:
+            yield Moment(
+                Cue.ACTION_REFUSED if event["outcome"] == ActionOutcome.REFUSED else Cue.ACTION_DONE, event["peer"]
+            )
+        elif self._writes.is_acknowledged_by(event):
+            self.served_ns = record.virtual_time_ns
+            yield Moment(Cue.WRITE)
+        else:
+            self._follow_test(record)
 
     def _follow_test(self, record: EventRecord) -> None:
         kind = record.event["kind"]
@@ -178,8 +192,6 @@ class ServiceSubject:
         elif kind in (FAULT_APPLIED, FAULT_WITHOUT_EFFECT):
             with suppress(ValueError):  # the test has injected this fault itself
                 self._unfinished.remove((record.event["fault"], record.event["peer"]))
-        elif self._writes.is_acknowledged_by(record.event):
-            self.served_ns = record.virtual_time_ns
 
     def _begin_block(self, record: EventRecord) -> None:
         self._block = block = record.event
@@ -234,6 +246,7 @@ class ServiceSubject:
         operated = tuple([peer for peer in block["members"] if peer in block["peers"]])
         return window._replace(
             actions={name: Action(peer="", name=name) for name in block["actions"] if operated},
+            due_action=self._choices.due_action if operated and self._choices.due_action in block["actions"] else "",
             operated=operated,
             is_quiet=self._choices.is_quiet,
             expendable=tuple(block.get("expendable", ())),

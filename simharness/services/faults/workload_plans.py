@@ -16,7 +16,7 @@ from simharness.processes.outages import MAX_SHORT_NS
 from simharness.search.nemesis.dense_plans import OUTAGES
 from simharness.search.nemesis.plans import REBOOTS
 from simharness.services.faults.block_options import longest_ns
-from simharness.services.faults.planned_example import Findings, Isolation, PlannedExample
+from simharness.services.faults.planned_example import Findings, Isolation, PlanChoices, PlannedExample
 from simharness.services.shared.service_table import USUAL_TIMEOUT_SECONDS, WorkloadPace, round_ns_for
 from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.support.units import NS_PER_MS, NS_PER_S
@@ -41,6 +41,8 @@ _EXAMPLES_PER_OLD_START: Final = 8
 """After this many, the old start changes whenever their number doubles."""
 _LONG_OUTAGES_SECONDS: Final = (20, 70, 40, 15, 30)
 """These take turns. The first plan with a long outage may be the only one of its search, but should not be the most expensive."""
+_IS_ACTION_PLAN: Final = (False, True, True, False)
+"""The turns of the action plans, if the workload has actions."""
 _QUIET_EVERY: Final = 3
 """If the test claims availability, one of this many plans is a single outage."""
 _QUIET_MARGIN_NS: Final = 3 * USUAL_TIMEOUT_SECONDS * NS_PER_S
@@ -63,6 +65,8 @@ class WorkloadPlans:
         """The pace of each old start. It must stay the same, or the examples would differ before their faults."""
         self._old_count = 0
         self._long_count = 0
+        self._action_count = 0
+        self._ordinary_count = 0
 
     def _possible_probes(self, findings: Findings) -> list[Isolation]:
         of_leader = [isolation for isolation in findings.isolations if isolation.near == (self._workload.leader,)]
@@ -117,13 +121,24 @@ class WorkloadPlans:
             planned = replace(planned, settings_seed=f"{self._baseline.settings_seed} old {number}")
             if number == 0:  # the test is known to accept the arguments of the baseline
                 planned = replace(planned, draw_seed=self._baseline.draw_seed, is_simplest=self._baseline.is_simplest)
-        long_outage_ms = long_outage_ns // NS_PER_MS
+        choices = planned.choices._replace(
+            failover_ms=failover_ms, long_outage_ms=long_outage_ns // NS_PER_MS, is_quiet=is_quiet
+        )
         return replace(
             planned,
             subject=self._workload.subject,
-            choices=planned.choices._replace(failover_ms=failover_ms, long_outage_ms=long_outage_ms, is_quiet=is_quiet),
+            choices=choices if is_quiet else self._with_turn(choices, turn),
             pace=replace(pace, work_ns=0 if self._workload.work_ns else work_ns),
         )
+
+    def _with_turn(self, choices: PlanChoices, turn: int) -> PlanChoices:
+        """Choose between an action plan and an ordinary plan. The actions take turns in the first, and the kinds in the second."""
+        actions = self._workload.actions
+        if actions and _IS_ACTION_PLAN[turn % len(_IS_ACTION_PLAN)] and not choices.long_outage_ms:
+            self._action_count += 1
+            return choices._replace(due_action=actions[(self._action_count - 1) % len(actions)])
+        self._ordinary_count += 1
+        return choices._replace(turn=self._ordinary_count - 1)
 
     def _next_long_outage_ns(self) -> int:
         """Return the next of the usual lengths. The longest stands for the test's limit, even a higher one."""

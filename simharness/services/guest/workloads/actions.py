@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Final
 
 from simharness.processes.guest.unmocked import sleep
-from simharness.processes.shared.service_events import ACTION_ENDED, ActionOutcome
+from simharness.processes.shared.service_events import ACTION_BEGAN, ACTION_ENDED, ActionOutcome
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.guest.readiness import ServiceNotReadyError
 from simharness.services.guest.workloads.calls import Call
@@ -60,7 +60,6 @@ class Actions:
                 self._classes[REPLACE_MEMBER] = preset
         if len(settings.members) < _MIN_MEMBERS_TO_REPLACE:
             self._classes.pop(REPLACE_MEMBER, None)
-        self._idle: dict[tuple[ClientClass, str], list[Connection]] = {}
         self._replacing = threading.Lock()
 
     @property
@@ -93,12 +92,14 @@ class Actions:
         return outcome is not ActionOutcome.REFUSED
 
     def _call(self, client_class: ClientClass, member: str, method: Call, *arguments: str) -> None:
-        idle = self._idle.setdefault((client_class, member), [])
-        connection = idle.pop() if idle else self._connect(client_class, member)
+        """Use a new instance, because the connection of an old one may date from before a restart."""
+        connection = self._connect(client_class, member)
         try:
+            connection.open()
+            record(ACTION_BEGAN, peer=member)
             connection.call(method, *arguments)
         finally:
-            idle.append(connection)
+            connection.close()
 
     def _replace(self, member: str, seconds: float) -> None:
         """Remove a member, and add it again. Once the removal may have happened, only the end of the test stops that."""

@@ -147,8 +147,7 @@ class Connection:
             NoResultError: If the client refuses, fails or does not return in time.
             TypeError: If the result has another type.
         """
-        if self._executor is None:
-            self._open()
+        self.open()
         undo = None if call.undo is None else getattr(self._instance, call.undo)
         result = self._run(partial(getattr(self._instance, call.name), *arguments), undo)
         if call.returns is None:
@@ -173,7 +172,14 @@ class Connection:
         closed.add_done_callback(lambda _: executor.stop())
         return closed
 
-    def _open(self) -> None:
+    def open(self) -> None:
+        """Create an instance, unless there is one.
+
+        Raises:
+            NoResultError: If that fails.
+        """
+        if self._executor is not None:
+            return
         self._executor = _Tasks() if self.client_class.is_async else _PlainThread(f"client of {self.member}")
         try:
             instance = self._run(partial(self.client_class.create, self.member))

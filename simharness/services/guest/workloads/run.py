@@ -124,9 +124,7 @@ class WorkloadRun:
         if self._preset is not None and not workload.allows_compaction:
             self._preset.actions = [name for name in self._preset.actions if name != _COMPACT]
         self._polls = MemberPolls(client_class, self._preset, settings, self._connect)
-        self._action_connections: list[Connection] = []
-        """These keep the usual timeout during the faults."""
-        self.actions = Actions(client_class, self._preset, settings, self._connect_for_action, inject)
+        self.actions = Actions(client_class, self._preset, settings, self._new_connection, inject)
         self._is_stopped = threading.Event()
         self._is_work_over = threading.Event()
         """Set when no new fault begins, and when the clients stop."""
@@ -161,7 +159,7 @@ class WorkloadRun:
             claims = self._check_claim_of_availability(range(warm_up_count, work_count), work_end_ns)
             self._check_availability(tried_calls, since=work_count)
         finally:
-            closing = [connection.close() for connection in (*self._connections, *self._action_connections)]
+            closing = [connection.close() for connection in self._connections]
             wait(filter(None, closing), self._timeout_seconds)
         raise_first(self._errors)
         record(RULES_JUDGED, rules=self._polls.judged_rules | claims)
@@ -173,13 +171,12 @@ class WorkloadRun:
             raise AssertionError(str(judgement))
 
     def _connect(self, client_class: ClientClass, member: str) -> Connection:
-        self._connections.append(Connection(client_class, member, self._timeout_seconds, self._errors.append))
+        """Return a connection that lasts until the end, and follows `_set_timeouts`."""
+        self._connections.append(self._new_connection(client_class, member))
         return self._connections[-1]
 
-    def _connect_for_action(self, client_class: ClientClass, member: str) -> Connection:
-        connection = Connection(client_class, member, self._timeout_seconds, self._errors.append)
-        self._action_connections.append(connection)
-        return connection
+    def _new_connection(self, client_class: ClientClass, member: str) -> Connection:
+        return Connection(client_class, member, self._timeout_seconds, self._errors.append)
 
     def _start(self, function: Callable[..., object], *arguments: object) -> threading.Thread:
         """Start a thread, whose error stops all clients and is kept for the main thread."""

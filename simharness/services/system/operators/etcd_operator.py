@@ -24,8 +24,6 @@ _REJECTED_CHANGES: Final = ("unhealthy cluster", "not enough started members")
 """etcd checks these before it proposes a change of members."""
 _OWN_CLUSTER_FLAGS: Final = ("--initial-cluster", "--initial-cluster-state", "--discovery", "--discovery-srv")
 _CONFIG_FILE: Final = ("--config-file", "ETCD_CONFIG_FILE")
-_FAILED_JOIN: Final = "exit status 1: cannot fetch cluster info from peer urls"
-"""A new member exits if it reaches none of the others, and relies on a restart."""
 
 
 class EtcdOperator:
@@ -97,6 +95,10 @@ class EtcdOperator:
         """Rewrite this member's database file."""
         self._post("maintenance/defragment")
 
+
+class EtcdClusterOperator(EtcdOperator):
+    """Also hands over the lead."""
+
     @action
     def take_lead(self) -> None:
         """Ask the leader to hand over to this member."""
@@ -111,7 +113,7 @@ class EtcdOperator:
             at_leader.close()
 
 
-class EtcdOperatorWithMembers(EtcdOperator):
+class EtcdOperatorWithMembers(EtcdClusterOperator):
     """Also removes and adds members."""
 
     def _id_of(self, member: str) -> str | None:
@@ -152,8 +154,10 @@ _THRESHOLDS: Final = (
 
 def equip(service: Service, flags: Sequence[str]) -> Service:
     """Add the operator and the thresholds. Members are replaced only if the preset has formed the cluster."""
+    if service.replicas == 1:
+        return replace(service, operator=EtcdOperator, thresholds=_THRESHOLDS)
     names = {*[f"--{str(flag).lstrip('-').partition('=')[0]}" for flag in flags], *service.env}
     if not names.isdisjoint((*_OWN_CLUSTER_FLAGS, *_CONFIG_FILE, "ETCD_INITIAL_CLUSTER_STATE")):
-        return replace(service, operator=EtcdOperator, thresholds=_THRESHOLDS)
+        return replace(service, operator=EtcdClusterOperator, thresholds=_THRESHOLDS)
     rejoin_env = {"ETCD_INITIAL_CLUSTER_STATE": "existing", **(service.rejoin_env or {})}
     return replace(service, operator=EtcdOperatorWithMembers, thresholds=_THRESHOLDS, rejoin_env=rejoin_env)
