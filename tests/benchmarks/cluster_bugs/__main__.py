@@ -8,10 +8,11 @@
 - `sealed`: bugs that measure it. Do not read or run them while you work on the search.
 
 A search goes on after a failure with another symptom. Its CPU time covers all processes until the bug's report is saved.
-With `--shrink`, it ends at its first failure, and shrinks that. The exit code is 1 if no seed finds one of the `known` bugs.
+With `--shrink`, it then shrinks that failure. The exit code is 1 if no seed finds one of the `known` bugs.
 """
 
 import argparse
+import math
 import re
 import sys
 from collections.abc import Sequence
@@ -20,12 +21,13 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from simharness.search.shrink.passes import faults_with_ends
+from simharness.services.reach import drawn_settings_of
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario.scenario import faults_of
 from simharness.simulator.scenario.triggers import mutation_of
 from simharness.simulator.scenario_files.loader import load
 from tests.benchmarks.cluster_bugs.bugs import GROUPS, HERE, bug_folders, read_bug
-from tests.benchmarks.cluster_bugs.searches import Search, add_options, search
+from tests.benchmarks.cluster_bugs.searches import add_options, search
 
 _MANY_EXAMPLES: Final = 100_000
 _MAX_HEADLINE: Final = 120
@@ -43,19 +45,23 @@ def search_for(folder: Path, seed: int, options: argparse.Namespace) -> Result:
     if version is None:
         return Result(is_found=False, description="no fixed version installs")
     words = [bug.test or "test_bug.py", f"--hypothesis-seed={seed}", f"--sim-examples={_MANY_EXAMPLES}"]
-    words += ["-x"] if options.shrink else ["--sim-keep-going", "--sim-shrink-seconds=0"]
+    words += ["--sim-keep-going", "-pshrinks_one_bug" if options.shrink else "--sim-shrink-seconds=0"]
     with search(f"{folder.name}-{seed}", HERE / "project" if bug.test else folder, version, words, options) as running:
+        running.folder.joinpath("pattern").write_text(bug.pattern)
+        shrunk = running.folder / "shrunk"
 
         def hits() -> list[Path]:
             return [failure for failure in running.failures() if re.search(bug.pattern, _report_of(failure))]
 
-        running.wait_for(running.failures if options.shrink else hits, options.cpu_minutes)
+        running.wait_for(hits, options.cpu_minutes)
         seconds = running.cpu_seconds()
         is_found = bool(hits())
-        result = running.finish(at_once=not (is_found and options.shrink))
-        description = f"{'found' if is_found else 'missed'} in {result['examples']} examples, {seconds:.0f} CPU s"
         if is_found and options.shrink:
-            description += f"; shrunk to {_faults_of(running)} in {running.cpu_seconds() - seconds:.0f} CPU s"
+            running.wait_for(shrunk.exists, math.inf)
+        result = running.finish()
+        description = f"{'found' if is_found else 'missed'} in {result['examples']} examples, {seconds:.0f} CPU s"
+        if shrunk.exists():
+            description += f"; shrunk to {_faults_of(shrunk)} in {running.cpu_seconds() - seconds:.0f} CPU s"
         headlines = [failure["headline"][:_MAX_HEADLINE] for failure in result["failures"]]
         return Result(is_found, "\n    ".join([description, *headlines]))
 
@@ -67,11 +73,12 @@ def _report_of(failure: Path) -> str:
         return ""
 
 
-def _faults_of(finished: Search) -> str:
-    with chdir(finished.folder):  # the file's paths are relative to the directory of its search
-        scenario = load(str(finished.failures()[0] / "scenario.toml"), Kinds()).scenario
+def _faults_of(file: Path) -> str:
+    with chdir(file.parent):  # the file's paths are relative to the directory of its search
+        scenario = load(str(file), Kinds()).scenario
     faults = [mutation_of(faults_of(scenario)[indices[0]]) for indices in faults_with_ends(scenario)]
-    return ", ".join([fault.kind for fault in faults if not fault.is_end(scenario)]) or "no fault"
+    names = [getattr(fault, "name", fault.kind) for fault in faults if not fault.is_end(scenario)]
+    return ", ".join([*(names or ["no fault"]), *drawn_settings_of(scenario)])
 
 
 def _folders(name: str) -> list[Path]:

@@ -44,7 +44,7 @@ def main(arguments: Sequence[str]) -> int:
             words += ["--sim-keep-going", "--sim-shrink-seconds=0"]
             with search(f"{system}-{seed}", test.parent, version, words, options) as running:
                 running.wait_for(lambda: False, options.cpu_minutes)
-                result = running.finish(at_once=True)
+                result = running.finish()
                 minutes = running.cpu_seconds() / 60
             faults = sum(hits["total"] for hits in result["hits"]["kinds"].values())
             changes = (result["hits"]["leader"] or {"changes": 0})["changes"]

@@ -27,7 +27,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 
 
 class Search:
-    """A running pytest session. Call `wait_for` at most once, and then `finish`."""
+    """A running pytest session. Call `wait_for`, and then `finish`."""
 
     def __init__(self, folder: Path, process: subprocess.Popen[bytes], cpu_seconds: Callable[[], float]) -> None:
         self.folder = folder
@@ -43,10 +43,9 @@ class Search:
         while self._process.poll() is None and not condition() and self.cpu_seconds() < cpu_minutes * 60:
             time.sleep(_POLL_SECONDS)
 
-    def finish(self, *, at_once: bool = False) -> dict[str, Any]:
-        """Wait for the end of the session, and return its entry of `--sim-json`."""
-        if at_once:
-            self._process.terminate()  # a background job may ignore SIGINT
+    def finish(self) -> dict[str, Any]:
+        """End the session, and return its entry of `--sim-json`."""
+        self._process.terminate()  # a background job may ignore SIGINT
         self._process.wait()
         file = self.folder / "result.json"
         results = json.loads(file.read_text())["searches"] if file.exists() else []

@@ -19,6 +19,11 @@ def test_register(world):
     world.check_workload(sim.workloads.Register(), Deleting)
 
 
+@sim.test(sim.system(etcd=sim.etcd(power_loss=True)))
+def test_register_of_one_member(world):
+    world.check_workload(sim.workloads.Register(), Deleting)
+
+
 class Watcher(Etcd):
     def publish(self, value):
         self.etcd.put(f"events/{value}", "")

@@ -1,0 +1,276 @@
+"""Workloads with statuses, actions, drawn settings and claims of availability. `tests/services/workloads/` runs them."""
+
+import json
+import socket
+import time
+from contextlib import contextmanager, nullcontext
+from functools import partial
+
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+import simharness as sim
+from simharness.workloads import Availability, Refused, Status, action
+from tests.services.apps.toy_group import MEMBERS, PORT
+
+
+def group(bug="", **env):
+    command = "python -m tests.services.apps.toy_group"
+    return sim.system(db=sim.service(command, ready="ready", replicas=3, env={"BUG": bug, **env}))
+
+
+class Ticks(sim.workloads.Workload):
+    """It judges nothing, so only the statuses can show a bug."""
+
+    calls = (sim.workloads.Call("tick"),)
+
+    def step(self, client):
+        client.tick()
+
+    def finish(self, client):
+        return True
+
+    def judge(self, history):
+        return None
+
+
+class Client:
+    def __init__(self, member):
+        self.socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        self.socket.settimeout(1)
+        self.socket.connect((member, PORT))
+
+    def ask(self, call):
+        self.socket.send(json.dumps([call]).encode())
+        return json.loads(self.socket.recv(1_000))
+
+    def tick(self):
+        self.ask("tick")
+
+    def status(self):
+        return sim.workloads.Status(**self.ask("status"))
+
+    def close(self):
+        self.socket.close()
+
+
+class Operator(Client):
+    @action
+    def compact(self):
+        self.ask("compact")
+
+    @action
+    def take_over(self):
+        if self.status().is_leader:
+            raise Refused("it leads already")
+        self.ask("take_over")
+
+
+@contextmanager
+def trouble(world):
+    yield
+    world.partition("db-1")
+    world.partition("db-3")
+    time.sleep(5.5)  # each member leads
+    world.heal()
+    time.sleep(1)
+    world.restart("db-2", down_seconds=1)
+    time.sleep(2.5)
+    world.partition("db-3")
+    time.sleep(3)  # db-1 takes over
+    world.heal()
+
+
+def with_trouble(system):
+    return sim.test(system)(lambda world: check(world, faults=trouble(world)))
+
+
+def check(world, client=Client, **options):
+    world.check_workload(Ticks(), client, **{"seconds": 1, "recovery_seconds": 6, "timeout_seconds": 1} | options)
+
+
+def searched(system):
+    return sim.test(system)(lambda world: world.check_workload(Ticks(), Operator))
+
+
+correct = with_trouble(group())
+forgets_its_term = with_trouble(group("forgets its term"))
+trusts_the_leader = with_trouble(group("trusts the leader"))
+shares_terms = with_trouble(group("shares terms"))
+skips_ticks = with_trouble(group("skips ticks"))
+keeps_its_old_leader = with_trouble(group("keeps its old leader"))
+never_catches_up = with_trouble(group("never catches up"))
+
+SETTINGS = {"BATCH": st.sampled_from([1000, 1, 1]), "COLOUR": st.sampled_from([None, "red", "red"])}
+searches_correct = searched(group(**SETTINGS))
+searches_compacts_in_place = searched(group("compacts in place", **SETTINGS))
+searches_forgets_its_term = searched(group("forgets its term"))
+searches_trusts_the_leader = searched(group("trusts the leader"))
+searches_shares_terms = searched(group("shares terms"))
+searches_skips_ticks = searched(group("skips ticks"))
+searches_keeps_its_old_leader = searched(group("keeps its old leader"))
+searches_never_catches_up = searched(group("never catches up"))
+
+
+def no_member_leads_twice(polls):
+    terms = {}
+    for poll in polls:
+        if poll.result.is_leader and terms.setdefault(poll.member, poll).result.term != poll.result.term:
+            return sim.checks.Judgement("Fail", f"{poll.member} leads again", (terms[poll.member], poll))
+    return sim.checks.Judgement("Pass", "each member leads once")
+
+
+def has_no_case(polls):
+    return sim.checks.Judgement("Inconclusive", "no case", next_step="Add one", is_vacuous=True)
+
+
+@contextmanager
+def taking_over(world, *members):
+    yield
+    for member in members:
+        world.inject(sim.fault.Action(peer=member, name="take_over"))
+        time.sleep(1.5)
+
+
+class Replaces(Client):
+    """Only db-3 performs changes, and the reply to its first removal is lost."""
+
+    log = []  # noqa: RUF012  # shared by all instances
+
+    def __init__(self, member):
+        super().__init__(member)
+        self.member = member
+
+    def remove_member(self, member):
+        if self.member != "db-3":
+            raise Refused("not the leader")
+        self.log.append(f"remove {member}")
+        if len(self.log) == 1:
+            raise TimeoutError
+
+    def add_member(self, member):
+        self.log.append(f"add {member}")
+
+
+@contextmanager
+def replacing(world, member):
+    yield
+    world.inject(sim.fault.Action(peer=member, name="replace_member", duration_ns=sim.NS_PER_S))
+    time.sleep(1)
+
+
+def replaces(world):
+    check(world, Replaces, faults=replacing(world, "db-2"))
+    assert Replaces.log == ["remove db-2", "remove db-2", "add db-2"]
+
+
+def with_client(base=Client, **methods):
+    return partial(check, client=type("Db", (base,), methods), faults=nullcontext())
+
+
+def refuse(self, *_):
+    raise Refused("not now")
+
+
+class Sharded(Client):
+    def __init__(self, member):
+        super().__init__(member)
+        self.member = member
+
+    def status(self):
+        return [replace(super().status(), group="all"), Status(group=self.member, is_leader=True, term=1)]
+
+
+class NeedsDb1(Client):
+    def tick(self):
+        leader = Client("db-1")
+        leader.tick()
+        leader.close()
+
+
+@contextmanager
+def without(world, *members):
+    yield
+    for member in members:
+        world.kill(member)
+    time.sleep(10)
+    for member in members:
+        world.start(member)
+
+
+def available(world, client, *members, **claim):
+    check(world, client, faults=without(world, *members), available=Availability(3, **claim))
+
+
+MISTAKES = {
+    "Db.stauts looks like a typo": with_client(status=None, stauts=Client.status),
+    "Db.status must be a method `status(self)`": with_client(status=lambda self, path: None),
+    "Db.status must return a `sim.workloads.Status`, or a list of them, not {": with_client(status=lambda self: {}),
+    "Db.status returns a wrong field: Expected `int | null`, got `str` - at `term`": with_client(
+        status=lambda self: Status(term="1")
+    ),
+    "Unexpected keyword argument 'leader'": with_client(status=lambda self: Status(leader=True)),
+    "`follows='db-1:7000'`; give None, or the name or address of db-1": with_client(
+        status=lambda self: Status(follows="db-1:7000")
+    ),
+    "a `digest` without the `revision` or `index`": with_client(status=lambda self: Status(digest=1)),
+    "two statuses of one group": with_client(status=lambda self: [Status(), Status()]),
+    "does not answer `status` even without faults": with_client(status=refuse),
+    "Db.compact must be a method `compact(self)`": with_client(compact=action(lambda self, revision: None)),
+    "Db.tick cannot be an action": with_client(tick=action(lambda self: None)),
+    "Db needs both `remove_member(self, member)` and `add_member(self, member)`": with_client(remove_member=refuse),
+    "Db.add_membr looks like a typo": with_client(remove_member=refuse, add_membr=refuse),
+    "must be a list of plain functions": partial(check, rules=no_member_leads_twice),
+    "`rule 1` must return a `sim.checks.Judgement`": partial(check, faults=nullcontext(), rules=[lambda polls: False]),
+    "such as `sim.workloads.Availability(seconds=10)`": partial(check, available=10),
+    "`despite` must leave a member": partial(check, available=Availability(1, despite="db")),
+    "no such service": partial(check, available=Availability(1, despite="bd")),
+    "Action needs a workload whose client or preset has actions": lambda world: check(
+        world, faults=world.faults(sim.fault.Action)
+    ),
+    "Upgrade needs a service whose program is drawn": lambda world: check(
+        world, faults=world.faults(sim.fault.Upgrade)
+    ),
+}
+CASES = {
+    "own rules": lambda world: check(
+        world, Operator, faults=taking_over(world, "db-1", "db-2"), rules=[no_member_leads_twice, has_no_case]
+    ),
+    "breaks an own rule": lambda world: check(
+        world, Operator, faults=taking_over(world, "db-2", "db-1"), rules=[no_member_leads_twice]
+    ),
+    "replaces": replaces,
+    "cannot add": lambda world: check(
+        world, type("Db", (Replaces,), {"add_member": refuse}), faults=replacing(world, "db-1")
+    ),
+    "sharded": lambda world: check(world, Sharded),
+    "available": lambda world: available(world, Client, "db-1"),
+    "unavailable": lambda world: available(world, NeedsDb1, "db-1"),
+    "without a majority": lambda world: available(world, NeedsDb1, "db-1", "db-2"),
+    "despite its only dependency": lambda world: available(world, NeedsDb1, "db-1", "db-2", despite="db-1"),
+}
+
+
+@sim.test(group(), name=st.just(""))
+def runs_a_case(world, name):
+    (MISTAKES | CASES)[name](world)
+
+
+@sim.test(group())
+def searches_unavailable(world):
+    world.check_workload(Ticks(), NeedsDb1, available=Availability(seconds=5))
+
+
+@sim.test(group())
+def searches_available(world):
+    world.check_workload(Ticks(), Client, available=Availability(seconds=5))
+
+
+_WITH_NEW_DISK = sim.service(
+    "python -m tests.services.apps.toy_group", ready="ready", replicas=3, rejoin_env={"NEW": 1}
+)
+
+
+@sim.test(sim.system(db=_WITH_NEW_DISK))
+def replaces_the_disk(world):
+    replaces(world)
