@@ -94,8 +94,9 @@ def searched(system):
 
 
 correct = with_trouble(group())
+forgets_its_count = with_trouble(group("forgets its count"))
 forgets_its_term = with_trouble(group("forgets its term"))
-trusts_the_leader = with_trouble(group("trusts the leader"))
+resets_its_index = with_trouble(group("resets its index"))
 shares_terms = with_trouble(group("shares terms"))
 skips_ticks = with_trouble(group("skips ticks"))
 keeps_its_old_leader = with_trouble(group("keeps its old leader"))
@@ -104,8 +105,9 @@ never_catches_up = with_trouble(group("never catches up"))
 SETTINGS = {"BATCH": st.sampled_from([1000, 1, 1]), "COLOUR": st.sampled_from([None, "red", "red"])}
 searches_correct = searched(group(**SETTINGS))
 searches_compacts_in_place = searched(group("compacts in place", **SETTINGS))
+searches_forgets_its_count = searched(group("forgets its count"))
 searches_forgets_its_term = searched(group("forgets its term"))
-searches_trusts_the_leader = searched(group("trusts the leader"))
+searches_resets_its_index = searched(group("resets its index"))
 searches_shares_terms = searched(group("shares terms"))
 searches_skips_ticks = searched(group("skips ticks"))
 searches_keeps_its_old_leader = searched(group("keeps its old leader"))

@@ -25,7 +25,9 @@ class Member:
         self.term, self.count, self.data = json.loads(STATE.read_text()) if self.has_restarted else (0, 0, 0)
         if BUG == "forgets its term":
             self.term = 0
-        self.index = self.count
+        if BUG == "forgets its count":
+            self.count = self.data = 0
+        self.index_base = 0
         self.leader = None if self.has_restarted else MEMBERS[0]
         self.started_at = self.heard_at = time.monotonic()
         self.save()
@@ -41,7 +43,6 @@ class Member:
             if not (BUG == "skips ticks" and self.has_restarted and tick < count):
                 self.data = zlib.crc32(b"%d" % tick, self.data)
         self.count = max(self.count, count)
-        self.index = max(self.index, self.count)
 
     def tick(self):
         self.count_up_to(self.count + 1)
@@ -54,8 +55,6 @@ class Member:
             if not (BUG == "keeps its old leader" and self.leader not in (None, self.name)):
                 self.leader = sender
             self.term, self.heard_at = term, time.monotonic()
-            if BUG == "trusts the leader" and self.has_restarted:
-                self.index = count
         elif term > self.term:
             self.term, self.leader = term, None
 
@@ -64,6 +63,8 @@ class Member:
         while BUG != "shares terms" and MEMBERS[self.term % len(MEMBERS)] != self.name:
             self.term += 1
         self.leader = self.name
+        if BUG == "resets its index":
+            self.index_base = self.count
 
     def compact(self):
         if BUG == "compacts in place" and os.environ.get("BATCH") == "1":
@@ -72,7 +73,7 @@ class Member:
 
     def status(self):
         leads = self.leader == self.name
-        position = {"revision": self.count, "index": self.index, "digest": self.data}
+        position = {"revision": self.count, "index": self.count - self.index_base, "digest": self.data}
         return {"is_leader": leads, "follows": None if leads else self.leader, "term": self.term, **position}
 
 

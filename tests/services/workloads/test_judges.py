@@ -1,6 +1,8 @@
 """Each workload's judgement of small histories, in which the operations follow each other unless times are given."""
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
 import simharness as sim
 from simharness.workloads import ListAppend, Lock, Queue, Register, Set, Watch
@@ -46,6 +48,12 @@ def watch(client, *values):
     return op("watch", None, list(enumerate(values)), client)
 
 
+def resumed(client, after, *events):
+    return op("watch", after, list(events), client)
+
+
+COMPACTED = Watch(compaction=True)
+THREE_CHANGES = (publish(1), op("delete", 1), publish(2))
 APPEND = op("transaction", [("append", "x", 1)], [None])
 READ = [("read", "x", None)]
 CONCURRENT = {"start": 0, "end": SECOND}
@@ -85,6 +93,15 @@ PASSING = {
         *(release("b"), release("a")),
     ),
     "an unknown write may be unseen": (Watch(), publish(1), publish(2, **UNKNOWN), watch("a", 1, 2), watch("b", 1)),
+    "a deleted key": (Register(), op("write", 1), op("delete"), op("read", None, None)),
+    "an unknown deletion may happen": (Set(), op("add", 1), op("delete", 1, **UNKNOWN), op("read_all", None, [])),
+    "or not": (Set(), op("add", 1), op("delete", 1, **UNKNOWN), op("read_all", None, [1])),
+    "a deletion is an event": (Watch(), *THREE_CHANGES, watch("a", 1, -1, 2)),
+    "a gap hides what no subscriber has seen": (COMPACTED, *THREE_CHANGES, resumed("a", None, (2, None), (3, 2))),
+    "or what another has": (
+        *(COMPACTED, *THREE_CHANGES),
+        *(resumed("a", None, (1, 1), (2, -1), (3, 2)), resumed("b", None, (1, 1), (2, None), (3, 2))),
+    ),
     "a stale read before the end": (
         *(ListAppend("serializable"), APPEND),
         *(op("transaction", READ, [None]), op("transaction", READ, [[1]])),
@@ -131,6 +148,20 @@ FAILING = [
     ("a never sees the acknowledged write 1", 2, Watch(), publish(1), publish(2), watch("a", 2)),
     ("the subscribers disagree", 4, Watch(), publish(1), publish(2, **CONCURRENT), watch("a", 1, 2), watch("b", 2, 1)),
     ("the subscribers disagree", 4, Watch(), publish(1, **UNKNOWN), publish(2), watch("a", 1, 2), watch("b", 2)),
+    ("not linearizable", 2, Register(), op("write", 1), op("delete"), op("read", None, 1)),
+    ("a deleted element is still at db", 2, Set(), op("add", 1), op("delete", 1), op("read_all", None, [1])),
+    ("is lost at db", 2, Set(), op("add", 1), op("delete", 1, **REFUSED), op("read_all", None, [])),
+    ("a never sees the acknowledged deletion of 1", 2, Watch(), *THREE_CHANGES, watch("a", 1, 2)),
+    ("sees the deletion of 1, which was not requested", 1, Watch(), publish(1), watch("a", 1, -1)),
+    ("never sees the acknowledged write 1", 2, COMPACTED, resumed("a", None, (5, None)), publish(1), resumed("a", 5)),
+    (
+        *("never sees the acknowledged write 2", 2, COMPACTED, *THREE_CHANGES, publish(3)),
+        resumed("a", None, (1, None), (2, -1), (4, 3)),
+    ),
+    (
+        *("the event from 2 on is the deletion of 1 for a, but 2 for b", 4, COMPACTED, *THREE_CHANGES),
+        *(resumed("a", None, (1, 1), (2, -1), (3, 2)), resumed("b", None, (1, None), (3, 2))),
+    ),
     ("a committed append is lost", 2, ListAppend("serializable"), APPEND, op("transaction", READ, [None])),
 ]
 
@@ -141,6 +172,42 @@ def test_a_violation_fails_with_its_proof(case):
     judgement = judge(workload, *operations)
     assert (judgement.outcome, len(judgement.operations)) == ("Fail", proof_size), judgement
     assert note in judgement.note
+
+
+@given(st.lists(st.sampled_from(["publish", "delete", "compact", "a", "b"]), max_size=25), st.data())
+def test_a_compacting_log_passes_unless_it_drops_an_event_after_its_gaps(actions, data):
+    operations = []
+    log = []
+    live = []
+    compacted = 0
+    after = {"a": None, "b": None}
+    for action in [*actions, "a", "b"]:
+        if action == "compact":
+            compacted = max(0, len(log) - 1)
+        elif action in after:
+            gap = [(compacted, None)] if (after[action] or 0) < compacted else []
+            events = [*gap, *[*enumerate(log, 1)][max(compacted, after[action] or 0) :]]
+            operations.append(resumed(action, after[action], *events))
+            after[action] = events[-1][0] if events else after[action]
+        elif action == "delete" and live:
+            operations.append(op("delete", live[-1]))
+            log.append(-live.pop())
+        else:
+            live.append(len(log) + 1)
+            operations.append(publish(live[-1]))
+            log.append(live[-1])
+    assert judge(COMPACTED, *operations).outcome == "Pass"
+
+    events_of = {
+        name: [event for each in operations if each["client"] == name for event in each["result"] or ()]
+        for name in after
+    }
+    if common := [event for event in events_of["a"] if event[1] is not None and event in events_of["b"]]:
+        dropped = data.draw(st.sampled_from(common))
+        for each in operations:
+            if each["client"] == "b" and dropped in each["result"]:
+                each["result"].remove(dropped)
+        assert judge(COMPACTED, *operations).outcome == "Fail"
 
 
 def test_a_lock_whose_grants_all_come_too_late_is_inconclusive():

@@ -14,7 +14,8 @@ from tests.services.workloads.test_runs import events, run_of
 
 PLANTED = {
     "forgets_its_term": r"the term of db-. falls from \d+ to 0",
-    "trusts_the_leader": r"the index of db-. falls from",
+    "forgets_its_count": r"the revision of db-. falls from \d+ to \d",
+    "resets_its_index": r"the index of db-. falls from",
     "shares_terms": r"term \d+ has two leaders: db-. and db-.",
     "skips_ticks": r"db-. and db-. have different data at revision",
     "keeps_its_old_leader": r"after the faults, the members do not agree on a leader: db-1 \w+.*, db-2 \w+.*, db-3",
@@ -94,7 +95,8 @@ def test_a_user_adds_rules_and_actions():
 
 @pytest.mark.slow
 def test_a_removal_with_an_unknown_outcome_is_repeated_and_undone():
-    assert len(events(passing(run_of(cases.runs_a_case, "replaces")), "ProgramEnded")) == 0
+    run = passing(run_of(cases.runs_a_case, "replaces"))
+    assert [event["fault"]["kind"] for event in events(run, "FaultInjected")] == ["action"]  # the member keeps running
     (failure,) = events(run_of(cases.runs_a_case, "cannot add"), "ProgramFailed")
     assert "`add_member('db-1')` has not succeeded within 6 s after the faults" in failure["error"]
 
