@@ -46,6 +46,7 @@ def test_a_member_with_a_new_disk_may_fall_behind():
     assert revisions != sorted(revisions)
 
 
+@pytest.mark.nightly
 def test_a_search_mixes_two_programs_and_upgrades_them():
     result, failure = search_of(setting_cases.upgrades, examples=12)
     assert failure is None
@@ -53,6 +54,7 @@ def test_a_search_mixes_two_programs_and_upgrades_them():
     assert len([text for text in result.fault_list.reach.settings if " runs " in text]) > 1
 
 
+@pytest.mark.nightly
 def test_a_failure_of_an_upgrade_shrinks_and_replays():
     _, failure = search_of(setting_cases.rejects_old_files, examples=12, examples_after_failure=0)
     assert [entry.mutation.kind for entry in failure.scenario.triggered] == ["upgrade", "peer_resurrect"]

@@ -21,8 +21,8 @@ BUG = os.environ.get("BUG")
 class Member:
     def __init__(self, name):
         self.name = name
-        self.has_restarted = STATE.exists()
-        self.term, self.count, self.data = json.loads(STATE.read_text()) if self.has_restarted else (0, 0, 0)
+        self.has_restarted = STATE.exists() or "NEW" in os.environ
+        self.term, self.count, self.data = json.loads(STATE.read_text()) if STATE.exists() else (0, 0, 0)
         if BUG == "forgets its term":
             self.term = 0
         if BUG == "forgets its count":
