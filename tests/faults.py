@@ -3,7 +3,7 @@
 from simharness.simulator.plugins.fault_classes import named_faults
 from simharness.simulator.scenario.faults.command import GiveCommand
 
-FAULTS = named_faults()
+FAULTS = {kind: cls for kind, cls in named_faults().items() if not cls.needs_driver}
 MUTATION_TYPES = (*FAULTS.values(), GiveCommand)
 
 

@@ -18,11 +18,10 @@ from simharness.report.story.error_report import REPORT_ERRORS, ErrorReport, err
 from simharness.report.story.short_text import without_library_frames
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.checks.claims import RULES_HOLD, default_claim, explanation_of, steps_of
-from simharness.simulator.checks.histories.operations import STATUS_EVENT
 from simharness.simulator.checks.histories.proof import Proof, proof_of
 from simharness.simulator.checks.typo_hint import bounded_kind, recordable_event_kinds, remark
 from simharness.simulator.engine.records import ENGINE_EVENTS, OPERATION
-from simharness.simulator.hosts.external import PROGRAM_FAILED, WORKLOAD_FAILED
+from simharness.simulator.hosts.external import PROGRAM_FAILED, STATUS_EVENT, WORKLOAD_FAILED
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.plugins.registry import Kinds, assertion_class
 from simharness.simulator.scenario.assertions import Verdict

@@ -64,6 +64,7 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
     observer = session.observer
     options = session.options
     best = failure
+    has_settings = bool(origin.drawn_settings)
     if failure.scenario.test is None:  # the search of a service test has begun the series already
         session.workers.begin_with(failure.scenario, kinds)
 
@@ -73,11 +74,12 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
     minutes = max(1, (options.seconds_to_shrink(failure.scenario) or 0) // 60)
 
     def is_time_up() -> bool:
-        seconds = options.seconds_to_shrink(best.scenario)
+        seconds = (has_settings and options.large_shrink_seconds) or options.seconds_to_shrink(best.scenario)
         return stopwatches[seconds]() if seconds else False
 
     def report_progress(progress: Progress) -> None:
-        nonlocal best
+        nonlocal best, has_settings
+        has_settings = bool(progress.origin.drawn_settings)
         if progress.best != best.scenario:
             # Fresh evidence costs an extra run, so only the final scenario gets it.
             best = structs.replace(best, scenario=progress.best, evidence=(), digest="")

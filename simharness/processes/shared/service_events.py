@@ -10,8 +10,7 @@ from typing import Final
 import msgspec
 
 from simharness.processes.shared.interactions import INTERACTION
-from simharness.simulator.checks.histories.operations import STATUS_EVENT
-from simharness.simulator.hosts.external import WORKLOAD_FAILED
+from simharness.simulator.hosts.external import STATUS_EVENT, WORKLOAD_FAILED
 
 TEST_PEER: Final = "test"
 """The peer that runs the test function."""

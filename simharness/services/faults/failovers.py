@@ -15,8 +15,9 @@ from simharness.processes.shared.service_events import FAULTS_BEGAN, LEADER_NAME
 from simharness.search.faults.effects import Effects, LeaderChange
 from simharness.search.nemesis.leaders import Leaders
 from simharness.services.faults.planned_example import WorkloadOutline
-from simharness.simulator.checks.histories.operations import EVENT, INVOKE, STATUS_EVENT
+from simharness.simulator.checks.histories.operations import EVENT, INVOKE
 from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.hosts.external import STATUS_EVENT
 from simharness.simulator.scenario.faults.network import Cut, Heal
 from simharness.simulator.scenario.faults.peers import PeerPause
 from simharness.simulator.scenario.mutations import Mutation

@@ -56,8 +56,8 @@ from simharness.services.faults.variant_faults import IN_FLIGHT_NS, peers_with_p
 from simharness.services.shared.operator_faults import Action, Upgrade
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.service_table import pace_of, table_of
-from simharness.simulator.checks.histories.operations import STATUS_EVENT
 from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.hosts.external import STATUS_EVENT
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.run import kinds_of

@@ -18,9 +18,9 @@ from simharness.search.shrink.passes import FaultIndices
 from simharness.search.shrink.plan_steps import steps_of
 from simharness.search.shrink.size import SMALL_RESULT
 from simharness.services.shared.service_table import WorkloadPace, pace_of, round_ns_for, table_of, with_pace
-from simharness.simulator.checks.histories.operations import EVENT, STATUS_EVENT
+from simharness.simulator.checks.histories.operations import EVENT
 from simharness.simulator.engine.records import EventRecord
-from simharness.simulator.hosts.external import WORKLOAD_FAILED
+from simharness.simulator.hosts.external import STATUS_EVENT, WORKLOAD_FAILED
 from simharness.simulator.plugins.driver_kind import Landmarks
 from simharness.simulator.rng.streams import Stream
 from simharness.simulator.scenario.mutations import Mutation, TimedFault

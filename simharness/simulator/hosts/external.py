@@ -16,6 +16,8 @@ PROGRAM_FAILED: Final = "ProgramFailed"
 PROGRAM_ERROR_TOLERATED: Final = "ProgramErrorTolerated"
 """An error that does not fail the run. It has the fields of `PROGRAM_FAILED`, and `excuse` may say why."""
 
+STATUS_EVENT: Final = "MemberStatus"
+"""A workload has polled `member`. `status` has the fields of the answer, and `id` numbers the polls."""
 WORKLOAD_FAILED: Final = "WorkloadFailed"
 """The host has checked a history itself, and fails next. The fields are those of a `Judgement`:
 

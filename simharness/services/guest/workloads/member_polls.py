@@ -35,8 +35,9 @@ from simharness.services.guest.workloads.verdicts import (
     is_violation,
 )
 from simharness.services.shared.world_requests import GetEvents, GetUptime, Uptime
-from simharness.simulator.checks.histories.operations import STATUS_EVENT, Operation
+from simharness.simulator.checks.histories.operations import Operation
 from simharness.simulator.disk.corruption import FILE_CORRUPTED
+from simharness.simulator.hosts.external import STATUS_EVENT
 from simharness.support.run_context.checker_results import mark_read
 
 _PRESET_SECONDS: Final = 2

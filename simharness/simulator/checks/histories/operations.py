@@ -23,8 +23,6 @@ from simharness.support.checked_struct import CheckedStruct
 from simharness.support.safe_repr import shown
 
 EVENT: Final = "Operation"
-STATUS_EVENT: Final = "MemberStatus"
-"""A workload has polled `member`. `status` has the fields of the answer, and `id` numbers the polls."""
 INVOKE: Final = "invoke"
 ENDS: Final = ("ok", "fail", "unknown")
 TRANSACTION: Final = "transaction"

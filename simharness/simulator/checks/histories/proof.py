@@ -13,7 +13,6 @@ from simharness.simulator.checks.histories.linearizability import NOT_LINEARIZAB
 from simharness.simulator.checks.histories.operations import (
     EVENT,
     INVOKE,
-    STATUS_EVENT,
     Operation,
     call_text,
     client_text,
@@ -21,7 +20,7 @@ from simharness.simulator.checks.histories.operations import (
     read_operations,
 )
 from simharness.simulator.checks.named_check import MAX_EVIDENCE
-from simharness.simulator.hosts.external import IS_WORKLOAD_VERDICT, WORKLOAD_FAILED
+from simharness.simulator.hosts.external import IS_WORKLOAD_VERDICT, STATUS_EVENT, WORKLOAD_FAILED
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.checks import Event
 from simharness.support.units import seconds
