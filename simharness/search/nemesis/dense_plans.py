@@ -60,7 +60,7 @@ def draw_dense_plan(draws: Draws, window: Window) -> Plan:
         incidents = draw_action_plan(draws, outage_kinds, window)
         power_limit = draw_power_limit(draws, window)
         return Plan((), 0, tuple(incidents), keeps_power_of_majority=power_limit, awaits_agreement=True)
-    main_kinds = [kind for kind in window.fault_kinds if not _is_noise(kind)] or window.fault_kinds
+    main_kinds = [kind for kind in window.fault_kinds if not is_noise(kind)] or window.fault_kinds
     noise_kinds = [kind for kind in window.due_kinds if kind not in main_kinds]
     incidents = _draw_main_series(draws, main_kinds, window) if main_kinds else []
 
@@ -115,7 +115,8 @@ def _draw_failover(draws: Draws, kinds: Sequence[str], sequel: Incident, window:
     return [outage._replace(steps=(step,)), sequel._replace(gap_percent=max(_FAILOVER_PERCENT, sequel.gap_percent))]
 
 
-def _is_noise(kind: str) -> bool:
+def is_noise(kind: str) -> bool:
+    """Tell whether a kind leaves the members running and connected, and is seldom the cause of a failure."""
     return fault_class(kind).plan_weight == 1 and not issubclass(fault_class(kind), OUTAGES)
 
 

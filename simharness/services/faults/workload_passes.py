@@ -13,6 +13,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from simharness.processes.shared.service_events import FAULTS_BEGAN, LEADER_NAMED
+from simharness.search.nemesis.dense_plans import is_noise
 from simharness.search.shrink import passes
 from simharness.search.shrink.passes import FaultIndices
 from simharness.search.shrink.plan_steps import steps_of
@@ -67,12 +68,16 @@ def with_less_work(scenario: Scenario, aimed: _Aimed, landmarks: Landmarks) -> S
 
 
 def with_simpler_start(scenario: Scenario, aimed: _Aimed, landmarks: Landmarks) -> Iterator[Scenario]:
-    """Remove the old start. Then keep only some of the last faults, and move them to the first rounds."""
+    """Remove the old start, and the noise. Then keep only some of the last faults, and move them to the first rounds."""
     if table_of(scenario).workload is None:
         return
     if pace_of(scenario).age_ns:
         yield _with_shorter_pace(scenario, replace(pace_of(scenario), age_ns=0))
     if len(passes.removable(scenario)) > SMALL_RESULT:
+        entries = faults_of(scenario)
+        noise = [fault for fault in passes.removable(scenario) if _is_noise(entries[fault[0]], scenario)]
+        if noise:
+            yield with_less_work(passes.without(scenario, noise), aimed, landmarks)
         yield from with_last_faults_moved(scenario, aimed, landmarks)
 
 
@@ -164,6 +169,10 @@ def _start_ns(entry: Triggered, aimed: _Aimed, landmarks: Landmarks) -> int | No
     if entry.after.site is None:
         return entry.after.delay_ns
     return aimed[entry].at_ns - landmarks.began_ns if entry in aimed else None
+
+
+def _is_noise(entry: Mutation | Triggered, scenario: Scenario) -> bool:
+    return is_noise(mutation_of(entry).kind) and not mutation_of(entry).is_end(scenario)
 
 
 def _is_background(entry: Mutation | Triggered) -> bool:
