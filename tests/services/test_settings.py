@@ -102,6 +102,7 @@ def test_a_mistake_is_refused(create, message):
         create()
 
 
+@pytest.mark.slow
 @pytest.mark.nightly
 def test_a_failure_names_the_setting_that_it_needs_and_keeps_it_as_a_known_failure():
     _, failure = search_of(cases.fails_above_ten, examples=20)

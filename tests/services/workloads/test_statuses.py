@@ -12,6 +12,8 @@ from tests.services.test_runs import scenario_of
 from tests.services.test_search import search_of
 from tests.services.workloads.test_runs import events, run_of
 
+pytestmark = pytest.mark.slow
+
 PLANTED = {
     "forgets_its_term": r"the term of db-. falls from \d+ to 0",
     "forgets_its_count": r"the revision of db-. falls from \d+ to \d",
@@ -33,14 +35,12 @@ def proof_in(run):
     return proof
 
 
-@pytest.mark.slow
 def test_a_correct_cluster_gives_each_rule_something_to_judge():
     run = passing(sim.simulate(scenario_of(cases.correct)))
     assert list(reach_of(run).rules.values()) == [1] * 7
     assert len({event["leader"] for event in events(run, "LeaderNamed")}) > 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("bug", PLANTED)
 def test_each_rule_catches_its_bug(bug):
     proof = proof_in(sim.simulate(scenario_of(getattr(cases, bug))))
@@ -75,7 +75,6 @@ def test_a_pass_says_what_it_has_reached():
     assert rules.startswith("Rules that held: no term falls, ")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("message", cases.MISTAKES)
 def test_a_mistake_is_refused(message):
     run = run_of(cases.runs_a_case, message)
@@ -84,7 +83,6 @@ def test_a_mistake_is_refused(message):
     assert message in rejection["reason"]
 
 
-@pytest.mark.slow
 def test_a_user_adds_rules_and_actions():
     reach = reach_of(passing(run_of(cases.runs_a_case, "own rules")))
     assert (reach.rules["no_member_leads_twice"], reach.rules["has_no_case"]) == (1, 0)
@@ -93,7 +91,6 @@ def test_a_user_adds_rules_and_actions():
     assert (proof.note, len(proof.operations)) == ("db-1 leads again", 2)
 
 
-@pytest.mark.slow
 def test_a_removal_with_an_unknown_outcome_is_repeated_and_undone():
     run = passing(run_of(cases.runs_a_case, "replaces"))
     assert [event["fault"]["kind"] for event in events(run, "FaultInjected")] == ["action"]  # the member keeps running
@@ -101,14 +98,12 @@ def test_a_removal_with_an_unknown_outcome_is_repeated_and_undone():
     assert "`add_member('db-1')` has not succeeded within 6 s after the faults" in failure["error"]
 
 
-@pytest.mark.slow
 def test_each_group_has_its_own_leader():
     run = passing(run_of(cases.runs_a_case, "sharded"))
     leaders = {event["group"]: event["leader"] for event in events(run, "LeaderNamed")}
     assert leaders == {"all": "db-1", "db-1": "db-1", "db-2": "db-2", "db-3": "db-3"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "is_judged"), [("available", 1), ("without a majority", 0), ("despite its only dependency", 0)]
 )
@@ -116,7 +111,6 @@ def test_availability_is_claimed_only_while_enough_peers_are_up(name, is_judged)
     assert reach_of(passing(run_of(cases.runs_a_case, name))).rules["available during faults"] == is_judged
 
 
-@pytest.mark.slow
 def test_a_majority_that_takes_no_write_fails():
     proof = proof_in(run_of(cases.runs_a_case, "unavailable"))
     assert proof.note == "no write succeeds for more than 3 s, although no fault hits db-2, db-3"
