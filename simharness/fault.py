@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from simharness.processes.faults.sockets import ConnectionReset as ConnectionReset
     from simharness.processes.faults.sockets import DnsDelay as DnsDelay
     from simharness.processes.faults.sockets import DnsFailure as DnsFailure
-    from simharness.services.shared.operator_faults import Action as Action
+    from simharness.services.shared.operator_faults import OperatorAction as OperatorAction
     from simharness.services.shared.operator_faults import Upgrade as Upgrade
     from simharness.services.shared.service_fault import ServiceFault as ServiceFault
     from simharness.simulator.scenario.faults.command import GiveCommand as GiveCommand

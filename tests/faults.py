@@ -3,7 +3,8 @@
 from simharness.simulator.plugins.fault_classes import named_faults
 from simharness.simulator.scenario.faults.command import GiveCommand
 
-FAULTS = {kind: cls for kind, cls in named_faults().items() if not cls.needs_driver}
+FAULTS = named_faults()
+PROPERTY_FAULTS = {kind: cls for kind, cls in FAULTS.items() if not cls.needs_driver}
 MUTATION_TYPES = (*FAULTS.values(), GiveCommand)
 
 

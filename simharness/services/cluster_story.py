@@ -17,7 +17,7 @@ from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.run_story import Period, distance_from
 from simharness.report.story.states import SampledStates
 from simharness.services.server_logs import rank_log_lines
-from simharness.services.shared.operator_faults import Action
+from simharness.services.shared.operator_faults import OperatorAction
 from simharness.services.shared.service_table import table_of
 from simharness.simulator.checks.histories.operations import EVENT
 from simharness.support.units import seconds
@@ -91,7 +91,9 @@ class ClusterStory(ProcessStory):
         faults = []
         for fault in super().listed_faults(end_ns):
             action = fault.mutation
-            ending = endings.get((action.name, action.peer, action.at_ns)) if isinstance(action, Action) else None
+            ending = (
+                endings.get((action.name, action.peer, action.at_ns)) if isinstance(action, OperatorAction) else None
+            )
             if ending is None or ending["outcome"] == ActionOutcome.DONE:
                 faults.append(fault)
             else:

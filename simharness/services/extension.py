@@ -5,7 +5,7 @@ from simharness.simulator.plugins.plugin import Plugin, Subcommand
 PLUGIN = Plugin(
     driver="simharness.services.driver_kind:DRIVER_KIND",
     faults={
-        "action": "simharness.services.shared.operator_faults:Action",
+        "operator_action": "simharness.services.shared.operator_faults:OperatorAction",
         "upgrade": "simharness.services.shared.operator_faults:Upgrade",
     },
     hooks={

@@ -77,6 +77,8 @@ def _annotated(annotation: Any, bounds: Bounds | None) -> ValueType:
         return _instance(metadata)
     if inner not in (int, str) or not isinstance(metadata, msgspec.Meta):
         return value_type(inner, bounds)
+    if metadata == msgspec.Meta():  # it only lifts `bounds`
+        return value_type(inner)
     if metadata == msgspec.Meta(ge=metadata.ge):
         description = f"an integer of at least {metadata.ge}"
     else:

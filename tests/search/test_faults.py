@@ -28,12 +28,12 @@ from simharness.stateful.seeded_examples import SeededExamples
 from simharness.strategies import relayed
 from simharness.support.errors import InputError
 from tests.documents import ROOT
-from tests.faults import FAULTS, MUTATION_TYPES
+from tests.faults import FAULTS, MUTATION_TYPES, PROPERTY_FAULTS
 from tests.optional_packages import needs_packages
 from tests.stateful.running import whole_scenarios
 from tests.stateful.toy import StoringKind, StreamKind
 
-EVERY = faults(*FAULTS.values())
+EVERY = faults(*PROPERTY_FAULTS.values())
 
 
 def fault_state(space=None):
@@ -53,7 +53,7 @@ def test_every_mutation_kind_has_a_rule():
     """A kind that the contract gains needs a rule, a maker and a name of its own."""
     machine = type("Everything", (SimulationMachine,), {"faults": EVERY})
     rules = _rules_of(machine)
-    assert sorted(rules) == sorted((*FAULTS, "advance", "after_event", "snapshot", "idle"))
+    assert sorted(rules) == sorted((*PROPERTY_FAULTS, "advance", "after_event", "snapshot", "idle"))
     assert tuple(of.__struct_config__.tag for of in MUTATION_TYPES) == (*FAULTS, "command")
 
 
@@ -97,11 +97,11 @@ def test_a_plain_number_is_the_only_value():
 @pytest.mark.nightly
 def test_subsets_shrink_to_one_and_reach_each():
     """Faults testing: every kind may be drawn, alone or with most of the others. One that only ends faults comes with a fault."""
-    some = EVERY.subsets().filter(lambda on: len(on) < len(FAULTS))
-    for kind in FAULTS:
+    some = EVERY.subsets().filter(lambda on: len(on) < len(PROPERTY_FAULTS))
+    for kind in PROPERTY_FAULTS:
         fewest = 1 + (kind in ENDS)
         assert kind in find(some, lambda on, kind=kind, fewest=fewest: kind in on and len(on) == fewest)
-    most = len(FAULTS) * 2 // 3
+    most = len(PROPERTY_FAULTS) * 2 // 3
     assert len(find(some, lambda on: len(on) >= most)) == most
 
 
@@ -113,7 +113,7 @@ def test_each_allowed_fault_can_be_drawn_and_changes_something(data):
     base = data.draw(st.one_of(relayed(peers=4), meshes(peers=3), stages(), meshes(peers=1)))
     now = FaultState(base, kinds_of(base, KINDS))
     for at_ns in range(data.draw(st.integers(0, 8))):
-        allowed = [kind for kind in FAULTS if FAULTS[kind].is_possible(now)]
+        allowed = [kind for kind in PROPERTY_FAULTS if PROPERTY_FAULTS[kind].is_possible(now)]
         if not allowed:
             break
         mutation = data.draw(faults_of_kind(data.draw(st.sampled_from(allowed)), EVERY, now, at_ns))
@@ -239,7 +239,7 @@ def _drawn(kind, after, number):
     return found[-1]
 
 
-@pytest.mark.parametrize("kind", FAULTS)
+@pytest.mark.parametrize("kind", PROPERTY_FAULTS)
 def test_what_is_drawn_has_the_types_of_the_contract(kind):
     """A fault that is written to a file loads again: a flag is no number."""
     base = find(relayed(peers=4), lambda _: True)

@@ -24,7 +24,7 @@ from simharness.stateful.seeded_examples import SeededExamples
 from simharness.support.units import NS_PER_MS, NS_PER_S
 from simharness.systems.swim.assertions import AllAliveAt, ConvergenceAfter, NoFlapWhileProbesOk, PeerDetectedDeadWithin
 from simharness.systems.swim.strategies import swim_meshes
-from tests.faults import FAULTS
+from tests.faults import PROPERTY_FAULTS
 from tests.stateful.running import whole_scenarios
 from tests.stateful.stream_oracle import disagreements, stream
 
@@ -43,7 +43,9 @@ def again(played):
 @settings(max_examples=25)
 @given(
     whole=whole_scenarios(
-        meshes(peers=4, snapshot_every_ms=300), faults=faults(*FAULTS.values(), events=None), max_duration_ms=2_000
+        meshes(peers=4, snapshot_every_ms=300),
+        faults=faults(*PROPERTY_FAULTS.values(), events=None),
+        max_duration_ms=2_000,
     ),
     pauses=st.lists(st.sampled_from((1, 50, 333, 1_000)), max_size=4),
 )

@@ -28,7 +28,7 @@ from simharness.processes.shared.interactions import interaction_of
 from simharness.processes.shared.service_events import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
 from simharness.search.nemesis.minority import Minority
 from simharness.services.faults.long_faults import fault_lengths_ns
-from simharness.services.shared.operator_faults import Action
+from simharness.services.shared.operator_faults import OperatorAction
 from simharness.services.shared.service_table import table_of
 from simharness.simulator.engine.records import EventRecord, Record
 from simharness.simulator.scenario.faults.disks import DiskCorruption
@@ -112,7 +112,9 @@ def _has_allowed_target(fault: Mutation, trigger: _Trigger) -> bool:
 def _has_allowed_kind(fault: Mutation, block: Mapping[str, Any]) -> bool:
     # A signal with a grace period kills the process when that period expires.
     may_kill = isinstance(fault, ProcessSignal) and fault.grace_ns is not None
-    if isinstance(fault, Action) and (fault.name not in block.get("actions", ()) or fault.peer not in block["members"]):
+    if isinstance(fault, OperatorAction) and (
+        fault.name not in block.get("actions", ()) or fault.peer not in block["members"]
+    ):
         return False
     return kind_of(fault) in block["faults"] and (not may_kill or ProcessExit.kind in block["faults"])
 

@@ -36,7 +36,7 @@ from simharness.services.faults.failovers import failovers_ns, outline_of_worklo
 from simharness.services.faults.planned_example import FaultPoint, Findings, Outline, PlannedExample, PlannedFault
 from simharness.services.faults.variant_faults import LISTED_KINDS, faults_for, peers_with_power_loss, variants_at
 from simharness.services.reach import reach_of
-from simharness.services.shared.operator_faults import Action
+from simharness.services.shared.operator_faults import OperatorAction
 from simharness.services.shared.service_table import table_of
 from simharness.simulator.engine.records import EventRecord, MutationRecord
 from simharness.simulator.run import Run
@@ -198,7 +198,7 @@ def _add_baseline_summary(
     findings.idle = [service for service in _exposed_services(findings, service_of) if service not in active_services]
 
     allowed_kinds = dict.fromkeys(kind for block in findings.blocks for kind in block["faults"])
-    findings.unlisted_kinds = [kind for kind in allowed_kinds if kind not in (*LISTED_KINDS, Action.kind)]
+    findings.unlisted_kinds = [kind for kind in allowed_kinds if kind not in (*LISTED_KINDS, OperatorAction.kind)]
 
 
 def _add_outage_summary(findings: Findings, run: Run) -> None:

@@ -53,7 +53,7 @@ from simharness.services.faults.block_options import faults_of_block, longest_ns
 from simharness.services.faults.failovers import Writes
 from simharness.services.faults.planned_example import Outline, PlanChoices
 from simharness.services.faults.variant_faults import IN_FLIGHT_NS, peers_with_power_loss, with_grace
-from simharness.services.shared.operator_faults import Action, Upgrade
+from simharness.services.shared.operator_faults import OperatorAction, Upgrade
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.service_table import pace_of, table_of
 from simharness.simulator.engine.records import EventRecord
@@ -205,7 +205,9 @@ class ServiceSubject:
         # The state is never updated, since the nemesis knows which peers it has stopped.
         state = FaultState(base, kinds_of(base, self._host_kinds), block["peers"])
         kinds = tuple([kind for kind in block["faults"] if fault_class(kind).is_possible(state)])
-        kinds = tuple([kind for kind in kinds if kind != Action.kind and (kind != Upgrade.kind or self._outdated)])
+        kinds = tuple(
+            [kind for kind in kinds if kind != OperatorAction.kind and (kind != Upgrade.kind or self._outdated)]
+        )
         failover_ms = self._choices.failover_ms if "workload" in block else 0
         if not (kinds or (failover_ms and block["actions"])):
             return
@@ -245,7 +247,7 @@ class ServiceSubject:
         tail_ns = failover_ms * NS_PER_MS * (_FAILOVERS_AFTER_OWN_WORK if block["workload"] else 1)
         operated = tuple([peer for peer in block["members"] if peer in block["peers"]])
         return window._replace(
-            actions={name: Action(peer="", name=name) for name in block["actions"] if operated},
+            actions={name: OperatorAction(peer="", name=name) for name in block["actions"] if operated},
             due_action=self._choices.due_action if operated and self._choices.due_action in block["actions"] else "",
             operated=operated,
             is_quiet=self._choices.is_quiet,
@@ -299,8 +301,8 @@ class ServiceSubject:
 
     def has_backlog_of(self, kind: str) -> bool:
         """Tell whether this is an action or a kind of the user's, and enough of those are unfinished."""
-        actions = sum(unfinished == Action.kind for unfinished, _ in self._unfinished)
-        if kind == Action.kind:
+        actions = sum(unfinished == OperatorAction.kind for unfinished, _ in self._unfinished)
+        if kind == OperatorAction.kind:
             return actions >= _MAX_UNFINISHED_ACTIONS
         return len(self._unfinished) - actions >= _MAX_UNFINISHED and issubclass(fault_class(kind), ServiceFault)
 

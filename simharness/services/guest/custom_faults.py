@@ -17,7 +17,7 @@ import msgspec
 from simharness.processes.guest.unmocked import sleep
 from simharness.services.guest.peer_channel import call
 from simharness.services.guest.rejections import raise_first, refuse_check
-from simharness.services.shared.operator_faults import Action
+from simharness.services.shared.operator_faults import OperatorAction
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import CountSentFaults, EndFault, FaultName, NameFault
 from simharness.simulator.scenario.faults.custom import has_effect
@@ -68,7 +68,7 @@ class CustomFaults:
     def _serve(self, inbox: socket.socket) -> None:
         while True:
             table = json.loads(inbox.recv(65_536))
-            if table["kind"] == Action.kind:
+            if table["kind"] == OperatorAction.kind:
                 threading.Thread(target=self._apply_due, args=(table,), name="action", daemon=True).start()
             else:
                 self._waiting.put(table)
@@ -82,7 +82,7 @@ class CustomFaults:
             if not self._errors:  # a failed fault may have left the system broken
                 self.apply(table)
         except BaseException as error:  # noqa: BLE001  # `raise_error` raises it again
-            if table["kind"] != Action.kind:
+            if table["kind"] != OperatorAction.kind:
                 error.add_note("Raised by a fault's `apply`, not by the test function.")
             self._errors.append(error)
         self._finished.append(table)
@@ -93,7 +93,7 @@ class CustomFaults:
         fault = msgspec.convert(table | {"kind": cls.kind}, cls)
         is_disturbed = False  # a fault that raises excuses nothing from then on
         try:
-            result = self.perform_action(fault) if isinstance(fault, Action) else fault.apply(self._world)
+            result = self.perform_action(fault) if isinstance(fault, OperatorAction) else fault.apply(self._world)
             is_disturbed = has_effect(result)
         finally:
             call(EndFault(table["kind"], fault.peer, fault.at_ns, is_disturbed), NoneType)
@@ -109,7 +109,7 @@ class CustomFaults:
         raise_first(self._errors)
 
 
-def _refuse_action(action: Action) -> bool:
+def _refuse_action(action: OperatorAction) -> bool:
     raise ArgumentError(
-        "world.inject(Action)", f"`{action.name}` needs a workload; inject it in the workload's `faults`"
+        "world.inject(OperatorAction)", f"`{action.name}` needs a workload; inject it in the workload's `faults`"
     )

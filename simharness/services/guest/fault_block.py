@@ -14,7 +14,7 @@ from simharness.processes.shared.service_events import EVENTS_READ, FAULTS_ENDED
 from simharness.services.guest.leader_watch import LeaderWatch
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.guest.workloads.settings import WorkloadSettings
-from simharness.services.shared.operator_faults import REPLACE_MEMBER, Action
+from simharness.services.shared.operator_faults import REPLACE_MEMBER, OperatorAction
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import BLOCK_FAULTS, GetFaultTimeLeft
 from simharness.simulator.scenario.fault_arguments import checked_classes, checked_outage_ms
@@ -93,7 +93,7 @@ class FaultBlock:
     ) -> None:
         self._open_block = open_block
         self._kinds = list(kinds or default_kinds)
-        self._allows_actions = not kinds or Action.kind in kinds
+        self._allows_actions = not kinds or OperatorAction.kind in kinds
         self._wait_for_services = wait_for_services
         self._linger_seconds = linger_seconds
         self._fields = dict(fields)
@@ -112,8 +112,8 @@ class FaultBlock:
             actions = [name for name in actions if name != REPLACE_MEMBER]
         if not self._allows_actions:
             actions = []
-        if actions and Action.kind not in self._kinds:
-            self._kinds.append(Action.kind)
+        if actions and OperatorAction.kind not in self._kinds:
+            self._kinds.append(OperatorAction.kind)
         self._fields["workload"] = round((settings.seconds or 0) * NS_PER_S)
         self._fields |= {"members": settings.members, "subject": settings.subject, "actions": actions}
         if settings.available is not None:
@@ -126,8 +126,8 @@ class FaultBlock:
         self._open()
 
     def _open(self) -> None:
-        if Action.kind in self._kinds and not self._fields.get("actions"):
-            rule = "Action needs a workload whose client or preset has actions; see `sim.workloads.action`"
+        if OperatorAction.kind in self._kinds and not self._fields.get("actions"):
+            rule = "OperatorAction needs a workload whose client or preset has actions; see `sim.workloads.action`"
             raise ArgumentError("world.faults(kinds)", rule)
         for kind in self._fields.get("events") or ():
             record(EVENTS_READ, of=kind)  # a misspelt event must not give a Pass without plans

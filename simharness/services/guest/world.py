@@ -48,7 +48,7 @@ from simharness.services.guest.workloads.client_class import WHERE
 from simharness.services.guest.workloads.run import WorkloadRun
 from simharness.services.guest.workloads.settings import StatusRule, checked_settings
 from simharness.services.guest.workloads.workload import Workload
-from simharness.services.shared.operator_faults import Action, Upgrade
+from simharness.services.shared.operator_faults import OperatorAction, Upgrade
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import (
     DEFAULT_FAULTS,
@@ -456,7 +456,7 @@ class World:
             operator = self._system.services[settings.subject].operator if settings.subject else None
             run = WorkloadRun(workload, client, operator, settings=settings, inputs=self._inputs, inject=self.inject)
             if run.actions.names:
-                self._custom_faults.kind_of(Action)
+                self._custom_faults.kind_of(OperatorAction)
                 self._custom_faults.perform_action = run.actions.perform
             run.check(self.faults() if faults is None else faults)
 

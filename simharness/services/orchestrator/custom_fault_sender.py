@@ -1,7 +1,7 @@
 """The engine's side of the user's own faults; see `ServiceFault`."""
 
 from simharness.processes.shared.program_events import Symptom
-from simharness.services.shared.operator_faults import Action
+from simharness.services.shared.operator_faults import OperatorAction
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import EndFault, FaultName, NameFault
 from simharness.simulator.plugins.fault_classes import fault_class
@@ -35,9 +35,9 @@ class CustomFaultSender:
 
     def name(self, request: NameFault) -> FaultName:
         """Import and check a class that the test has named."""
-        if (request.module, request.name) == (Action.__module__, Action.__name__):
+        if (request.module, request.name) == (OperatorAction.__module__, OperatorAction.__name__):
             self._port = request.port
-            return FaultName(Action.kind)
+            return FaultName(OperatorAction.kind)
         if "<" in request.name:
             return FaultName(mistake="a new process cannot import it. Define it at the top level of its module")
         try:
@@ -68,7 +68,7 @@ class CustomFaultSender:
         """
         if fault in self._by_hand:
             return None
-        if isinstance(fault, Action):
+        if isinstance(fault, OperatorAction):
             if fault.name not in self.actions:
                 allowed = ", ".join(self.actions) or "none"
                 detail = f"the action {fault.name} is due, but the actions of the test's workload are: {allowed}"

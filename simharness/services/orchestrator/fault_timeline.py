@@ -19,7 +19,7 @@ from simharness.processes.shared.interactions import Site
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.services.faults.long_faults import MAX_SHUTDOWN_NS, fault_lengths_ns, with_backoff_ns
 from simharness.services.orchestrator.replica import Replica
-from simharness.services.shared.operator_faults import Action
+from simharness.services.shared.operator_faults import OperatorAction
 from simharness.services.shared.world_requests import (
     FaultPeriod,
     ReplicaState,
@@ -189,5 +189,5 @@ def _sides_of(fault: Mutation) -> list[list[str]]:
     if isinstance(fault, Cut):
         pairs = ((fault.peers_a, fault.peers_b), (fault.peers_b, fault.peers_a))
         return [list(side) for side, other_side in pairs if set(other_side) != {TEST_PEER}]
-    is_outage = isinstance(fault, PeerStop | PeerPause | Restart | DiskCorruption | Action)
+    is_outage = isinstance(fault, PeerStop | PeerPause | Restart | DiskCorruption | OperatorAction)
     return [list(fault.peers_hit())] if is_outage else []

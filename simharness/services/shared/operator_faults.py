@@ -14,13 +14,13 @@ UPGRADED: Final = "Upgraded"
 """A peer has started with its new program for the first time."""
 
 
-class Action(ServiceFault, frozen=True, kw_only=True, tag="action"):
+class OperatorAction(ServiceFault, frozen=True, kw_only=True, tag="operator_action"):
     """Perform an operator action of a workload's client, or of its preset, at the member `peer`.
 
     `world.faults()` includes the actions. If you name the kinds, add this class to keep them.
 
     Example:
-        >>> compaction = sim.fault.Action(peer="etcd-1", name="compact")
+        >>> compaction = sim.fault.OperatorAction(peer="etcd-1", name="compact")
     """
 
     peer: str

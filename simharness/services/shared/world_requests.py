@@ -14,7 +14,7 @@ import msgspec
 
 from simharness.processes.faults.delays import SlowDisk, Stall
 from simharness.processes.faults.sockets import ConnectionDrop, ConnectionReset, DnsDelay, DnsFailure
-from simharness.services.shared.operator_faults import Action, Upgrade
+from simharness.services.shared.operator_faults import OperatorAction, Upgrade
 from simharness.services.shared.service_table import WorkloadPace
 from simharness.simulator.scenario.faults.disks import DiskCorruption, DiskCrash, DiskFull, DiskSyncFailure
 from simharness.simulator.scenario.faults.network import (
@@ -249,6 +249,6 @@ DEFAULT_FAULTS: Final = tuple([cls.kind for cls in _DEFAULT_CLASSES])
 BLOCK_FAULTS: Final[tuple[type[Mutation], ...]] = (
     *_DEFAULT_CLASSES,
     *(PeerSlow, LossBurst, DuplicateBurst, BandwidthDrop, DnsFailure, DnsDelay, ClockOffset, ClockDrift),
-    *(DiskCrash, DiskFull, DiskSyncFailure, DiskCorruption, Action, Upgrade),
+    *(DiskCrash, DiskFull, DiskSyncFailure, DiskCorruption, OperatorAction, Upgrade),
 )
 """Our faults that `World.faults` can inject."""

@@ -14,7 +14,7 @@ def acting(world, *actions):
     yield
     time.sleep(2)  # etcd changes its members only after five seconds without an outage
     for peer, name in actions:
-        world.inject(sim.fault.Action(peer=peer, name=name))
+        world.inject(sim.fault.OperatorAction(peer=peer, name=name))
         time.sleep(1)
 
 
@@ -45,7 +45,7 @@ def etcd(world):
         with faults:
             yield
         world.kill("db-1")
-        world.inject(sim.fault.Action(peer="db-1", name="replace_member"))
+        world.inject(sim.fault.OperatorAction(peer="db-1", name="replace_member"))
 
     world.check_workload(sim.workloads.Register(), Etcd, faults=then_replacing(), seconds=1)
 

@@ -130,7 +130,7 @@ def has_no_case(polls):
 def taking_over(world, *members):
     yield
     for member in members:
-        world.inject(sim.fault.Action(peer=member, name="take_over"))
+        world.inject(sim.fault.OperatorAction(peer=member, name="take_over"))
         time.sleep(1.5)
 
 
@@ -157,7 +157,7 @@ class Replaces(Client):
 @contextmanager
 def replacing(world, member):
     yield
-    world.inject(sim.fault.Action(peer=member, name="replace_member", duration_ns=sim.NS_PER_S))
+    world.inject(sim.fault.OperatorAction(peer=member, name="replace_member", duration_ns=sim.NS_PER_S))
     time.sleep(1)
 
 
@@ -208,9 +208,7 @@ MISTAKES = {
     "Db.stauts looks like a typo": with_client(status=None, stauts=Client.status),
     "Db.status must be a method `status(self)`": with_client(status=lambda self, path: None),
     "Db.status must return a `sim.workloads.Status`, or a list of them, not {": with_client(status=lambda self: {}),
-    "Db.status returns a wrong field: Expected `int | null`, got `str` - at `term`": with_client(
-        status=lambda self: Status(term="1")
-    ),
+    "Status(term): must be an integer": with_client(status=lambda self: Status(term="1")),
     "Unexpected keyword argument 'leader'": with_client(status=lambda self: Status(leader=True)),
     "`follows='db-1:7000'`; give None, or the name or address of db-1": with_client(
         status=lambda self: Status(follows="db-1:7000")
@@ -227,8 +225,8 @@ MISTAKES = {
     "such as `sim.workloads.Availability(seconds=10)`": partial(check, available=10),
     "`despite` must leave a member": partial(check, available=Availability(1, despite="db")),
     "no such service": partial(check, available=Availability(1, despite="bd")),
-    "Action needs a workload whose client or preset has actions": lambda world: check(
-        world, faults=world.faults(sim.fault.Action)
+    "OperatorAction needs a workload whose client or preset has actions": lambda world: check(
+        world, faults=world.faults(sim.fault.OperatorAction)
     ),
     "Upgrade needs a service whose program is drawn": lambda world: check(
         world, faults=world.faults(sim.fault.Upgrade)

@@ -93,7 +93,9 @@ def test_a_user_adds_rules_and_actions():
 
 def test_a_removal_with_an_unknown_outcome_is_repeated_and_undone():
     run = passing(run_of(cases.runs_a_case, "replaces"))
-    assert [event["fault"]["kind"] for event in events(run, "FaultInjected")] == ["action"]  # the member keeps running
+    assert [event["fault"]["kind"] for event in events(run, "FaultInjected")] == [
+        "operator_action"
+    ]  # the member keeps running
     (failure,) = events(run_of(cases.runs_a_case, "cannot add"), "ProgramFailed")
     assert "`add_member('db-1')` has not succeeded within 6 s after the faults" in failure["error"]
 

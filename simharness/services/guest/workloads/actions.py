@@ -17,7 +17,7 @@ from simharness.services.guest.workloads.client_class import ADD_MEMBER, REMOVE_
 from simharness.services.guest.workloads.connection import Connection, NoResultError
 from simharness.services.guest.workloads.settings import WorkloadSettings
 from simharness.services.guest.workloads.verdicts import SLOW_RECOVERY_ADVICE, fail
-from simharness.services.shared.operator_faults import REPLACE_MEMBER, Action
+from simharness.services.shared.operator_faults import REPLACE_MEMBER, OperatorAction
 from simharness.services.shared.world_requests import GetFaultTimeLeft, ReplaceDisk
 from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from simharness.simulator.scenario.mutations import Mutation
@@ -67,7 +67,7 @@ class Actions:
         """The actions that can be performed."""
         return list(self._classes)
 
-    def perform(self, action: Action) -> bool:
+    def perform(self, action: OperatorAction) -> bool:
         """Perform an action, record its outcome, and return whether it may have had an effect.
 
         Raises:

@@ -22,6 +22,7 @@ from simharness.processes.shared.program_events import Excuse
 from simharness.services.guest.rejections import rejection_of
 from simharness.services.guest.workloads.calls import Call, Refused
 from simharness.services.guest.workloads.client_class import CLOSE, CONNECT, ClientClass
+from simharness.support.errors import InputError
 from simharness.support.safe_repr import shown
 
 
@@ -38,6 +39,8 @@ def ends_test(error: BaseException) -> bool:
     """Return whether a client's error is a programming error, a failed `assert` or a skip, rather than an outcome."""
     if isinstance(error, Refused | asyncio.CancelledError):
         return False
+    if isinstance(error, InputError):  # such as a `Status` with a wrong field
+        return True
     return not isinstance(error, Exception) or rejection_of(error) is not None or bool(mistakes_in(error))
 
 
