@@ -161,7 +161,7 @@ class FaultTimeline:
         mutations = [mutation for mutation in self.all_faults() if mutation.at_ns <= now_ns]
         periods = []
         for fault in mutations:
-            if fault.is_end(self._scenario):
+            if fault.is_end(self._scenario) or fault.peers_hit() == (TEST_PEER,):  # a stall of the clients is short
                 continue
             end_ns = custom_ends_ns.get(fault, fault.over_ns())
             if fault.is_lasting():

@@ -81,7 +81,7 @@ class MemberPolls:
     @property
     def names_leader(self) -> bool:
         """Whether the members say who leads."""
-        return bool(self._role_connections) or any(poll.result.is_leader is not None for poll in self._polls)
+        return bool(self._role_connections or self._claims)
 
     @property
     def polls(self) -> list[Callable[[], None]]:
@@ -102,12 +102,12 @@ class MemberPolls:
         elif errors := self._ask_until_answered(self._settings.recovery_seconds):
             member, error = errors.popitem()
             return f"{member} does not answer `status` even without faults. The last error: {error}"
-        has_roles = any(poll.result.is_leader is not None for poll in self._polls)
+        polls = self._latest_polls(self._settings.members)
+        has_roles = any(poll.result.is_leader is not None for poll in polls)
         # Of a preset's several groups, only the client knows which one matters.
-        if has_roles and not (self._is_from_preset and len({poll.result.group for poll in self._polls}) > 1):
+        if has_roles and not (self._is_from_preset and len({poll.result.group for poll in polls}) > 1):
             self._role_connections = []
-        for polls in self._latest.values():
-            self._add_claims(polls)
+        self._add_claims(polls)
         return self._try_is_leader()
 
     def _try_preset(self) -> None:
@@ -115,6 +115,7 @@ class MemberPolls:
         if self._ask_until_answered(_PRESET_SECONDS):
             self._status_connections = []
             self._latest.clear()
+            self._claims.clear()
             self._rules.judged.clear()
 
     def _ask_until_answered(self, seconds: float) -> dict[str, NoResultError]:
@@ -216,7 +217,7 @@ class MemberPolls:
         if connections := [connection for connection in self._status_connections if connection.member in members]:
             self._await_settling(connections, members)
         for name, rule in self._settings.rules.items():
-            if self._polls and self._is_judged_by(name, rule(list(self._polls))):
+            if connections and self._is_judged_by(name, rule(list(self._polls))):
                 self._judged_own_rules.append(name)
 
     def _await_settling(self, connections: Sequence[Connection], members: Collection[str]) -> None:
