@@ -228,11 +228,9 @@ MISTAKES = {
     "OperatorAction needs a workload whose client or preset has actions": lambda world: check(
         world, faults=world.faults(sim.fault.OperatorAction)
     ),
-    "Upgrade needs a service whose program is drawn": lambda world: check(
-        world, faults=world.faults(sim.fault.Upgrade)
-    ),
 }
 CASES = {
+    "upgrades one program": lambda world: world.faults(sim.fault.Upgrade),
     "own rules": lambda world: check(
         world, Operator, faults=taking_over(world, "db-1", "db-2"), rules=[no_member_leads_twice, has_no_case]
     ),

@@ -83,6 +83,11 @@ def test_a_mistake_is_refused(message):
     assert message in rejection["reason"]
 
 
+def test_an_upgrade_needs_two_programs():
+    (failure,) = events(run_of(cases.runs_a_case, "upgrades one program"), "ProgramFailed")
+    assert "Upgrade needs a service whose program is drawn" in failure["error"]
+
+
 def test_a_user_adds_rules_and_actions():
     reach = reach_of(passing(run_of(cases.runs_a_case, "own rules")))
     assert (reach.rules["no_member_leads_twice"], reach.rules["has_no_case"]) == (1, 0)
