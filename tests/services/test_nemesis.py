@@ -12,12 +12,13 @@ from simharness.search.failures import PropertyFailedError
 from simharness.search.options import Options
 from simharness.services.faults.fault_blocks import forbidden_faults
 from simharness.services.faults.long_faults import fault_lengths_ns
-from simharness.services.faults.planned_example import Findings, Isolation, Outline, PlannedExample
+from simharness.services.faults.planned_example import Findings, Isolation, Outline, PlanChoices, PlannedExample
 from simharness.services.faults.variant_faults import faults_for
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.faults.network import Partition
-from simharness.simulator.scenario.faults.peers import Restart
-from tests.services.apps import flooded, plan_cases
+from simharness.simulator.scenario.faults.peers import Restart, kills_child
+from tests.processes.executable.support import needs
+from tests.services.apps import flooded, plan_cases, status_cases
 from tests.services.test_planner import plan
 from tests.services.test_search import search_of
 
@@ -35,11 +36,11 @@ def job_of(test, seed="baseline", **fields):
     return test.searchable().draw(PlannedExample(own_seed=seed, draw_seed=seed, **fields))
 
 
-def plans_of(test):
+def plans_of(test, **fields):
     """Yield finished examples with plans."""
     outline = job_of(test)(KINDS).findings.outline
     for seed in range(1_000):
-        yield job_of(test, str(seed), has_random_faults=True, outline=outline)(KINDS)
+        yield job_of(test, str(seed), has_random_faults=True, outline=outline, **fields)(KINDS)
 
 
 def test_an_isolated_member_is_found_at_once():
@@ -111,6 +112,16 @@ def test_plans_begin_at_early_and_at_late_requests():
         if len(are_late) == 2:
             break
     assert are_late == {False, True}
+
+
+@needs()
+@pytest.mark.nightly
+@pytest.mark.parametrize(("name", "is_killed"), [("has_children", True), ("has_children_and_no_restarts", False)])
+def test_the_plans_of_a_workload_kill_children(name, is_killed):
+    plans = plans_of(getattr(status_cases, name), choices=PlanChoices(failover_ms=1_000))
+    runs = [finished.run for finished in islice(plans, 2)]
+    assert {verdict.outcome for run in runs for verdict in run.verdicts} == {"Pass"}
+    assert any(kills_child(entry.mutation) for run in runs for entry in run.scenario.triggered) == is_killed
 
 
 def test_a_named_event_triggers_faults_after_the_workload():

@@ -13,7 +13,14 @@ from simharness.search.nemesis.subject import Moment, Subject
 from simharness.search.nemesis.targets import Situation, action_of_step, faults_of_step, peers_in_role
 from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.network import Cut, Heal, OneWayCut, Partition
-from simharness.simulator.scenario.faults.peers import PeerKill, PeerStop, ProcessExit, ProcessSignal, Restart
+from simharness.simulator.scenario.faults.peers import (
+    PeerKill,
+    PeerStop,
+    ProcessExit,
+    ProcessSignal,
+    Restart,
+    kills_child,
+)
 from simharness.simulator.scenario.mutations import Mutation, PeerMutation, kind_of
 from simharness.support.units import NS_PER_MS
 
@@ -122,7 +129,7 @@ class StepInjector:
             near = {moment.actor, *self._hit, *(previous_target if step.role is Role.PREVIOUS else ())}
             shard = draws.pick([shard for shard in shards if not near.isdisjoint(shard.members)] or shards)
             situation = situation._replace(leader=shard.leader, shard=shard.members)
-        return situation._replace(expendable=self._window.expendable, hit=self._hit)
+        return situation._replace(expendable=self._window.expendable, hit=self._hit, parents=subject.parents)
 
     def _repairs(self, fault: Mutation, end_ns: int) -> list[Mutation]:
         allowed_ends = self._window.allowed_ends
@@ -164,7 +171,7 @@ class StepInjector:
         repairs = self._repairs(fault, end_ns)
         for mutation in (fault, *repairs):
             self._subject.inject(mutation, moment.trigger)
-        if peer is not None and isinstance(fault, PeerStop | Restart | DiskCorruption):
+        if peer is not None and isinstance(fault, PeerStop | Restart | DiskCorruption) and not kills_child(fault):
             is_for_good = isinstance(fault, PeerStop) and not repairs
             self._restart_ns_by_peer[peer] = self._window.last_ns if is_for_good else end_ns
             self._restarting.append(peer)

@@ -54,6 +54,10 @@ class Subject(Protocol):
         """The groups, if the system has several. Each has its own leader."""
 
     @property
+    def parents(self) -> tuple[str, ...]:
+        """The peers of which a fault may kill a child process."""
+
+    @property
     def members_agree(self) -> bool:
         """Whether the members agree on their leaders, as far as a workload's polls show."""
 

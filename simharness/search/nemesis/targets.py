@@ -18,7 +18,7 @@ from simharness.search.faults.strategies import faults_of_kind
 from simharness.search.nemesis.plans import Role, Step, Window
 from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.scenario.faults.network import Cut, OneWayCut, RelayBuffer
-from simharness.simulator.scenario.faults.peers import Restart
+from simharness.simulator.scenario.faults.peers import ProcessExit, Restart
 from simharness.simulator.scenario.links import LinkRef
 from simharness.simulator.scenario.mutations import LinkMutation, Mutation, PeerMutation
 from simharness.support.units import NS_PER_MS
@@ -39,6 +39,8 @@ class Situation(NamedTuple):
     expendable: tuple[str, ...] = ()
     hit: tuple[str, ...] = ()
     """The targets of the incident's earlier steps."""
+    parents: tuple[str, ...] = ()
+    """As in `Subject`."""
 
 
 class _Reach(Enum):
@@ -107,6 +109,10 @@ def faults_of_step(
     peers = [peer for peer in target if state.takes(step.kind, peer)]
     if isinstance(fault, Restart):
         return [replace(fault, peers=(peer,), down_ns=duration_ns, gap_ns=0) for peer in peers]
+    parents = [peer for peer in peers if peer in situation.parents]
+    if isinstance(fault, ProcessExit) and window.failover_ms and parents and draws.pick((False, True)):
+        # The short list of a workload seldom reaches this variant.
+        return [replace(fault, peer=peer, only_child=True) for peer in parents]
     if isinstance(fault, PeerMutation):
         return list(fault.at_peers({peer: _other_end(peer, situation) for peer in peers}))
     return [fault]  # it hits a relay or a kind of message, which have no roles

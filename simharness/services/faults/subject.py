@@ -99,6 +99,8 @@ class ServiceSubject:
         self._outline = outline
         self._choices = choices
         self._services = table_of(run.base).service_by_peer()
+        services = table_of(run.base).services
+        self._restarting_peers = {peer for peer, name in self._services.items() if services[name].restart != "no"}
         self._corrupted = Minority(self._services)
         self._writes = Writes()
         self.served_ns = 0
@@ -108,6 +110,7 @@ class ServiceSubject:
         self.window: Window | None = None
         self.is_working = False
         self.members_agree = True
+        self.parents: tuple[str, ...] = ()
         self._members_by_group: dict[str, dict[str, None]] = {}
         commands = {peer.id: peer.kind_config.get("command", ()) for peer in run.base.peers}
         self._outdated = [
@@ -264,6 +267,8 @@ class ServiceSubject:
         )
 
     def _moments_of(self, visit: Interaction) -> Iterator[Moment]:
+        # A correct service may exit when it loses a child, so it must have a restart policy.
+        self.parents = tuple([peer for peer in visit.parents if peer in self._restarting_peers])
         site = visit.site
         self._visit_counts[site] += 1
         nth = self._visit_counts[site]

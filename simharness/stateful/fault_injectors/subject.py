@@ -49,7 +49,7 @@ class PropertySubject:
         self._name_leader = name_leader
         self._deliveries = run.delays.deliveries
         self._leaders = Leaders(run.delays.leaders)
-        self.shards = ()
+        self.shards = self.parents = ()
         self.members_agree = True
         self.window = Window(
             allowed=allowed,

@@ -114,6 +114,16 @@ searches_keeps_its_old_leader = searched(group("keeps its old leader"))
 searches_never_catches_up = searched(group("never catches up"))
 
 
+def in_a_shell(**options):
+    db = sim.service("python -m tests.services.apps.toy_group; exit $?", ready="ready", replicas=3, **options)
+    exits = sim.fault.ProcessExit
+    return sim.test(sim.system(db=db))(lambda world: check(world, seconds=3, faults=world.faults(exits)))
+
+
+has_children = in_a_shell(env={"BUG": ""})
+has_children_and_no_restarts = in_a_shell(env={"BUG": ""}, restart="no")
+
+
 def no_member_leads_twice(polls):
     terms = {}
     for poll in polls:

@@ -33,5 +33,11 @@ class Member:
         with urlopen(Request(f"http://{self.member}:{HTTP_PORT}/v1/{path}", data, method=method), timeout=4) as reply:
             return json.loads(reply.read() or "null")
 
-    def is_leader(self):
-        return self.call("GET", "agent/self")["stats"]["nomad"]["leader"] == "true"
+    def status(self):
+        raft = self.call("GET", "agent/self")["stats"]["raft"]
+        # Nomad reads the role and the term at different instants, so they make no pair.
+        return sim.workloads.Status(is_leader=raft["state"] == "Leader", index=int(raft["commit_index"]))
+
+    @sim.workloads.action
+    def collect_garbage(self):
+        self.call("PUT", "system/gc")

@@ -3,6 +3,7 @@
 import json
 import shutil
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.request import urlopen
 
 import psycopg
@@ -89,8 +90,35 @@ class Client:
         with psycopg.connect(host=self.member, **LOGIN) as db:
             return [value for (value,) in db.execute("select value from items")]
 
-    def is_leader(self):
-        return status(self.member, "patroni")["role"] == "primary"
+    def status(self):
+        state = status(self.member, "patroni")
+        is_leader = state["role"] == "primary"
+        # The timeline is a term only at a primary that runs.
+        return sim.workloads.Status(is_leader=is_leader, term=state.get("timeline") if is_leader else None)
+
+    def post(self, path, **body):
+        try:
+            urlopen(f"http://{self.member}:8008/{path}", json.dumps(body).encode(), timeout=4).close()
+        except HTTPError as error:
+            if error.code in (400, 412):
+                raise sim.workloads.Refused(error.read().decode()) from error
+            raise
+
+    @sim.workloads.action
+    def switchover(self):
+        leaders = [member["name"] for member in status(self.member, "cluster")["members"] if member["role"] == "leader"]
+        if not leaders:
+            raise sim.workloads.Refused("there is no leader")
+        self.post("switchover", leader=leaders[0])
+
+    @sim.workloads.action
+    def restart(self):
+        self.post("restart")
+
+    @sim.workloads.action
+    def checkpoint(self):
+        with psycopg.connect(host=self.member, **LOGIN) as db:
+            db.execute("checkpoint")
 
     def close(self):
         if self.primary:

@@ -1,6 +1,7 @@
 """A PostgreSQL primary, `pg-1`, with a hot standby, `pg-2`. Nothing promotes the standby."""
 
 import psycopg
+from hypothesis import strategies as st
 
 import simharness as sim
 
@@ -8,9 +9,12 @@ PRIMARY, STANDBY = "pg-1", "pg-2"
 SETTINGS = (
     "listen_addresses=*",
     "unix_socket_directories=/tmp",
-    "shared_buffers=16MB",
     "wal_keep_size=64MB",
     f"primary_conninfo=postgresql://postgres@{PRIMARY}",
+)
+DRAWN_SETTINGS = (
+    st.sampled_from(["--shared_buffers=16MB", "--shared_buffers=256kB"]),
+    st.sampled_from([None, "--checkpoint_timeout=30s"]),
 )
 # Both members start from copies of one data directory, because pg_basebackup is costly in the simulator.
 SETUP = (
@@ -39,7 +43,7 @@ def cluster(schema):
             world.eventually(lambda: standby.execute("select pg_last_wal_replay_lsn() >= %s", position).fetchone()[0])
 
     pg = sim.service(
-        ["postgres", "-D", "data", *(f"--{setting}" for setting in SETTINGS)],
+        ["postgres", "-D", "data", *(f"--{setting}" for setting in SETTINGS), *DRAWN_SETTINGS],
         replicas=2,
         setup=SETUP,
         base_steps=1,
@@ -63,8 +67,22 @@ class Sessions:
             self.sessions[member] = connect(member)
         return self.sessions[member].execute(*statement)
 
-    def is_leader(self):
-        return not self.execute(self.member, "select pg_is_in_recovery()").fetchone()[0]
+    def status(self):
+        query = "select pg_is_in_recovery(), (pg_last_wal_replay_lsn() - '0/0')::bigint"
+        is_standby, replayed = self.execute(self.member, query).fetchone()
+        return sim.workloads.Status(is_leader=not is_standby, index=replayed if is_standby else None)
+
+    @sim.workloads.action
+    def checkpoint(self):
+        self.execute(self.member, "checkpoint")
+
+    @sim.workloads.action
+    def vacuum(self):
+        self.execute(PRIMARY, "vacuum (freeze)")
+
+    @sim.workloads.action
+    def switch_wal(self):
+        self.execute(PRIMARY, "select pg_switch_wal()")
 
     def close(self):
         for session in self.sessions.values():

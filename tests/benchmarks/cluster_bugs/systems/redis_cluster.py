@@ -3,6 +3,7 @@
 import socket
 
 import redis
+from hypothesis import strategies as st
 from redis.crc import REDIS_CLUSTER_HASH_SLOTS, key_slot
 
 import simharness as sim
@@ -13,6 +14,8 @@ SETTINGS = (
     "appendonly yes",
     "appendfsync always",
     "repl-diskless-sync-delay 0",
+    st.sampled_from([None, "repl-backlog-size 16kb"]),
+    st.sampled_from([None, "auto-aof-rewrite-min-size 1kb"]),
 )
 KEYS = ("b", "c", "a")  # one in each shard
 _SLOTS_PER_SHARD = REDIS_CLUSTER_HASH_SLOTS // 3 + 1
@@ -56,6 +59,7 @@ class SetClient:
 
     def __init__(self, member):
         self.member = connect(member)
+        self.shard = KEYS[system.peers("redis").index(member) % len(KEYS)]
         self.masters = {}
 
     def master_of(self, key):
@@ -77,5 +81,17 @@ class SetClient:
     def read_all(self):
         return [int(value) for key in KEYS for value in self.master_of(key).smembers(key)]
 
-    def is_leader(self):
-        return self.member.info("replication")["role"] == "master"
+    def status(self):
+        info = self.member.info("replication")
+        is_master = info["role"] == "master"
+        return sim.workloads.Status(group=self.shard, is_leader=is_master, follows=info.get("master_host"))
+
+    @sim.workloads.action
+    def switchover(self):
+        if self.status().is_leader:
+            raise sim.workloads.Refused("only a replica can take over")
+        self.member.execute_command("cluster", "failover")
+
+    @sim.workloads.action
+    def rewrite_log(self):
+        self.member.bgrewriteaof()

@@ -54,5 +54,10 @@ class SetClient:
     def read_all(self):
         return [value for (value,) in self.member.call("box.space.set:select")[0]]
 
-    def is_leader(self):
-        return not self.member.eval("return box.info.ro")[0]
+    def status(self):
+        is_read_only, lsn = self.member.eval("return box.info.ro, box.info.vclock[1]")
+        return sim.workloads.Status(is_leader=not is_read_only, index=lsn)
+
+    @sim.workloads.action
+    def snapshot(self):
+        self.member.eval("box.snapshot()")
