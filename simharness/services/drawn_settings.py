@@ -8,6 +8,7 @@ resulting peers, so it replays without the strategies.
 """
 
 import dataclasses
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -160,21 +161,43 @@ def _settings_of(system: ServiceSystem, name: str) -> Iterator[_Setting]:
     service = system.services[name]
     replicas = system.peers(name)
     arguments = {} if service.recipe is None else dict(service.recipe.arguments)
-    if callable(service.command):
-        arguments[_FUNCTION_RESULT] = service.command(replicas[0], replicas)
-    for place, strategy in strategies_in(arguments):
-        if place in (("server",), (0, 0), ("command", 0), (_FUNCTION_RESULT, 0)):
-            yield from [_Setting(name, place, strategy, f"{peer} runs ", peer) for peer in replicas]
+    settings = [_Setting(name, place, each, _label_of(arguments, place)) for place, each in strategies_in(arguments)]
+    words = _settings_of_function(system, name)
+    settings += {setting.place: setting for peer in replicas for setting in words[peer].values()}.values()
+    for setting in settings:
+        if setting.place in (("server",), (0, 0), ("command", 0), (_FUNCTION_RESULT, 0)):
+            yield from [setting._replace(label=f"{peer} runs ", peer=peer) for peer in replicas]
         else:
-            yield _Setting(name, place, strategy, _label_of(arguments, place))
+            yield setting
     for threshold in service.thresholds:
         strategy = st.sampled_from([None, *threshold.values])
         yield _Setting(name, (threshold.name,), strategy, f"{threshold.name}=", threshold=threshold)
 
 
+def _settings_of_function(system: ServiceSystem, name: str) -> dict[str, dict[Place, _Setting]]:
+    """Return the settings in the result of a command function for each replica, by their place in that result.
+
+    The commands may differ in length. So replicas share a setting if they have an equal strategy after the same flag.
+    """
+    function = system.services[name].command
+    replicas = system.peers(name)
+    shared: dict[tuple[str, str, int], _Setting] = {}
+    by_peer: dict[str, dict[Place, _Setting]] = {peer: {} for peer in replicas}
+    for peer in replicas:
+        command = function(peer, replicas) if callable(function) else ()
+        counts = Counter[tuple[str, str]]()
+        for place, strategy in strategies_in(command):
+            look = (_label_of(command, place), repr(strategy))
+            counts[look] += 1
+            owner = () if peer == replicas[0] else (peer,)
+            setting = _Setting(name, (_FUNCTION_RESULT, *owner, *place), strategy, look[0])
+            by_peer[peer][place] = shared.setdefault((*look, counts[look]), setting)
+    return by_peer
+
+
 def _label_of(arguments: Any, place: Place) -> str:
     """Return the name of an option or a variable, or the flag before a word of a command."""
-    *outer, last = place
+    *outer, last = place or (0,)
     if isinstance(last, str):
         return f"{last}="
     for key in outer:
@@ -202,5 +225,7 @@ def _with_values(system: ServiceSystem, name: str, peer: str, values: Mapping[Pl
         service = dataclasses.replace(service, **changes)
     if not callable(service.command):
         return service
-    command = filled(service.command(peer, system.peers(name)), values, (_FUNCTION_RESULT,))
+    settings = _settings_of_function(system, name)[peer]
+    own_values = {place: values[setting.place] for place, setting in settings.items() if setting.place in values}
+    command = filled(service.command(peer, system.peers(name)), own_values)
     return dataclasses.replace(service, command=service_words(command))

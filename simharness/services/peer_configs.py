@@ -20,7 +20,7 @@ import dataclasses
 import os
 import re
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, Literal, TypedDict, cast
 
@@ -36,6 +36,7 @@ from simharness.services.scenario_file.runner_settings import (
 from simharness.services.shared.commands import COMMAND_PORT
 from simharness.services.shared.service_table import PROJECT_FILES
 from simharness.services.system.definitions import Service, ServiceSystem, as_tuple, service_words
+from simharness.services.system.settings import strategies_in
 from simharness.simulator.scenario_files.scenario_secrets import strings_in
 from simharness.support.env_file import read_variables
 from simharness.support.errors import ArgumentError
@@ -83,10 +84,19 @@ def configs_for_sim_test(
     start_directory = _StartDirectory(system, test_dir, import_root)
     configs = _ConfigBuilder(system, test_dir, start_directory).build(defaults, test_module)
     # The test peer imports the test module again, so it needs the shell variables from which the system was built.
-    if read := variables_read_for("\n".join(strings_in(configs))):
+    if read := variables_read_for("\n".join([*strings_in(configs), *_reprs_of_strategies(system)])):
         given = variables_of(configs[TEST_PEER])
         configs[TEST_PEER]["env"] |= {name: value for name, value in read.items() if name not in given}
     return configs
+
+
+def _reprs_of_strategies(system: ServiceSystem) -> Iterator[str]:
+    """Yield texts that have the values of the settings, whether or not they are drawn."""
+    for name, service in system.services.items():
+        replicas = system.peers(name)
+        commands = [service.command(peer, replicas) for peer in replicas] if callable(service.command) else []
+        arguments = {} if service.recipe is None else service.recipe.arguments
+        yield from [repr(strategy) for _, strategy in strategies_in([arguments, *commands])]
 
 
 def configs_for_pytest(system: ServiceSystem, folder: Path) -> dict[str, PeerConfig]:

@@ -18,6 +18,7 @@ from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.run import Run
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.safe_repr import printable
+from simharness.support.secret_sources import known_secrets
 
 _MAX_SETTINGS: Final = 8
 _MAX_ERROR_CHARS: Final = 80
@@ -61,7 +62,8 @@ class Reach(msgspec.Struct, kw_only=True, omit_defaults=True):
         """Yield a phrase for each action that never took effect."""
         for name, count in self.actions.items():
             if not count and (error := self.action_errors.get(name)):
-                yield f"the action {name}, which never succeeded ({printable(error[:_MAX_ERROR_CHARS])})"
+                beginning = known_secrets().mask(error)[:_MAX_ERROR_CHARS]  # a part of a secret would not be recognized
+                yield f"the action {name}, which never succeeded ({printable(beginning)})"
             elif not count:
                 yield f"the action {name}"
 

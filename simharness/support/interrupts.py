@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
+from types import TracebackType
 from typing import Any, Final
 
 from simharness.support.errors import OutsideError
@@ -36,6 +37,19 @@ class _HandlerRaised(KeyboardInterrupt):
     def __init__(self, error: BaseException) -> None:
         super().__init__()
         self.error = error
+
+
+def add_missing_line_numbers(error: BaseException) -> None:
+    """Mend the traceback of an interrupt, because pytest crashes on an entry without a line.
+
+    A signal can raise at an instruction that belongs to no line, such as the jump at the end of a loop.
+    """
+    entry = error.__traceback__
+    while entry is not None:
+        if (inner := entry.tb_next) is not None and not inner.tb_lineno:
+            frame = inner.tb_frame
+            entry.tb_next = TracebackType(inner.tb_next, frame, inner.tb_lasti, frame.f_code.co_firstlineno)
+        entry = entry.tb_next
 
 
 def is_interrupt(error: BaseException) -> bool:

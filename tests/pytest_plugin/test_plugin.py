@@ -378,6 +378,24 @@ def test_sigterm_interrupts_while_a_report_is_written():
     assert signal.getsignal(signal.SIGTERM) is signal.SIG_DFL
 
 
+WITHOUT_LINES = """
+def interrupt():
+    raise KeyboardInterrupt
+
+def test_it():
+    interrupt.__code__ = interrupt.__code__.replace(co_linetable=b"")
+    interrupt()
+"""
+
+
+@pytest.mark.slow
+def test_an_interrupt_between_two_lines_does_not_crash_pytest(tmp_path):
+    place = project(tmp_path, test_lines=WITHOUT_LINES)
+    command = pytest_command("--sim-examples=1")
+    done = subprocess.run(command, cwd=place, env={"PYTHONPATH": str(REPO)}, capture_output=True, check=False)
+    assert (done.returncode, done.stderr) == (pytest.ExitCode.INTERRUPTED, b"")
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM])
 def test_an_interrupted_session_leaves_nothing_half_written(tmp_path, how):

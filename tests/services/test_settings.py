@@ -1,6 +1,7 @@
 """The arguments of a service can be strategies, and a preset has thresholds."""
 
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from hypothesis import strategies as st
@@ -10,6 +11,7 @@ from simharness.search import session_options
 from simharness.search.options import Options
 from simharness.services.drawn_settings import DrawnSettings
 from simharness.services.known_failure_update import update_for_test
+from simharness.services.peer_configs import configs_for_sim_test
 from simharness.services.scenarios import runtime_of, scenarios_of, settings_of
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario_files.emit import emit
@@ -17,6 +19,8 @@ from simharness.simulator.scenario_files.loader import loads
 from tests.services.apps import setting_cases as cases
 from tests.services.test_runs import scenario_of
 from tests.services.test_search import search_of
+
+REPO = Path(__file__).parents[2]
 
 
 @pytest.fixture(autouse=True)
@@ -60,6 +64,31 @@ def test_a_command_function_may_return_a_strategy():
     assert arguments == {("db-2",), ("db-2", "--fast")}
 
 
+def test_replicas_share_a_setting_wherever_their_commands_have_it():
+    def command(name, replicas):
+        joining = [] if name == replicas[0] else ["--join", st.sampled_from(["slowly", "fast"])]
+        return ["db", *joining, "--a", st.sampled_from([1, 2]), "--b", st.sampled_from([3, 4])]
+
+    systems = []
+    system = sim.system(db=sim.service(command, replicas=3))
+    settings = DrawnSettings(system, lambda system: systems.append(system) or (), lambda _: ())
+    descriptions = [settings._build(settings.draw(str(seed), ""))[1]["db"] for seed in range(30)]
+    for drawn, texts in zip(systems, descriptions, strict=True):
+        first, second, third = [service.command for service in drawn.by_peer.values()]
+        assert (first[1:], second) == (second[3:], third)
+        words = {f"{flag} {value}" for flag, value in zip(second[1::2], second[2::2], strict=True)}
+        assert set(texts) == words & {"--join fast", "--a 2", "--b 4"}
+    assert {len(texts) for texts in descriptions} == {0, 1, 2, 3}
+
+
+def test_the_test_gets_a_variable_that_only_a_strategy_has(monkeypatch):
+    monkeypatch.setenv("DRAWN_TOKEN", "Zq8xK2mPv7Lw4Rt9")
+    monkeypatch.setattr("simharness.support.project_source.imported_source", lambda: 'os.environ["DRAWN_TOKEN"]')
+    system = sim.system(db=sim.service("true", env={"AUTH": st.sampled_from([None, "Zq8xK2mPv7Lw4Rt9"])}))
+    configs = configs_for_sim_test(system, test_dir=REPO, import_root=REPO, test_module=__name__)
+    assert "DRAWN_TOKEN" in configs["test"]["env"]
+
+
 def test_a_change_after_the_call_stays():
     service = replace(sim.redis(st.sampled_from([None, "appendonly yes"])), ready_seconds=7)
     services = drawn_services(service, subject="")
@@ -93,6 +122,7 @@ def test_a_preset_never_overrides_the_user(service, variables):
         (lambda: sim.etcd(replicas=st.just(3)), r"sim.etcd\(replicas\): must be a plain value"),
         (lambda: sim.system(env={"A": st.just(1)}), "only a service's `env` can be drawn"),
         (lambda: sim.system(test={"env": {"A": st.just(1)}}), "only services can be drawn"),
+        (lambda: sim.service(["a", f"--size={st.sampled_from([1, 2])}"]), "has a strategy as text"),
         (lambda: sim.service(["a", st.nothing()]), "gave no value"),
         (lambda: drawn_services(sim.etcd(server=st.sampled_from("abc")), subject=""), "must be drawn from two values"),
     ],

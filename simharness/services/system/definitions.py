@@ -23,7 +23,7 @@ from simharness.processes.net.names import service_of
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.services.shared.service_table import RestartPolicy, replica_ids
 from simharness.services.system.ready_line import ReadyLine
-from simharness.services.system.settings import Recipe, Threshold, filled, strategies_in
+from simharness.services.system.settings import Recipe, Threshold, filled, strategies_in, texts_of_strategies
 from simharness.simulator.scenario.scenario import ID_RULE, is_valid_id
 from simharness.support.checked import check_arguments
 from simharness.support.errors import ArgumentError
@@ -256,6 +256,9 @@ def with_strategies(build: Callable[_P, Service]) -> Callable[_P, Service]:
     def build_with_defaults(*positional: _P.args, **keywords: _P.kwargs) -> Service:
         __tracebackhide__ = True
         recipe = Recipe(build, dict(enumerate(positional)) | keywords)
+        for text in texts_of_strategies(recipe.arguments):
+            rule = f"{text!r} has a strategy as text. Draw the whole word, as in `st.sampled_from(['--a=1', '--a=2'])`"
+            raise ArgumentError(f"sim.{build.__name__}", rule)
         places = [place for place, _ in strategies_in(recipe.arguments)]
         if not places:
             return build(*positional, **keywords)

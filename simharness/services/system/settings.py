@@ -7,6 +7,7 @@ again with other values. `services/drawn_settings.py` draws them.
 The test peer imports this module too, so it imports Hypothesis only once it has met a strategy.
 """
 
+import re
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
 Place = tuple[str | int, ...]
 """The names and indices that lead to a strategy."""
 _MAX_DRAWS: Final = 100
+_STRATEGY_AS_TEXT: Final = re.compile(r"(?<![\w.])(sampled_from\([\[(]|(integers|floats)\(min_value=)")
 
 
 class Threshold(NamedTuple):
@@ -60,6 +62,15 @@ def strategies_in(value: object, place: Place = ()) -> Iterator[tuple[Place, Any
     elif isinstance(value, Mapping) or type(value) in (list, tuple):
         for key, item in _items(value):
             yield from strategies_in(item, (*place, key))
+
+
+def texts_of_strategies(value: object) -> Iterator[str]:
+    """Yield each string in nested lists and dictionaries into which a strategy was formatted, as by an f-string."""
+    if isinstance(value, str) and _STRATEGY_AS_TEXT.search(value):
+        yield value
+    elif isinstance(value, Mapping) or type(value) in (list, tuple):
+        for _, item in _items(value):
+            yield from texts_of_strategies(item)
 
 
 def filled(value: Any, values: Mapping[Place, object], place: Place = ()) -> Any:

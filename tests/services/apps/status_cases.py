@@ -3,7 +3,7 @@
 import json
 import socket
 import time
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 
 from hypothesis import strategies as st
@@ -200,6 +200,28 @@ class NeedsDb1(Client):
         leader.close()
 
 
+class WaitsForDb1(NeedsDb1):
+    def tick(self):
+        while True:
+            with suppress(OSError):
+                return super().tick()
+            time.sleep(0.2)
+
+
+def loses_its_group(world):
+    lost = []
+
+    @contextmanager
+    def losing():
+        yield
+        lost.append("db-1")
+
+    def status(self):
+        return [] if self.socket.getpeername()[0] in map(socket.gethostbyname, lost) else [Status(group="g", index=1)]
+
+    check(world, type("Db", (Client,), {"status": status}), faults=losing())
+
+
 @contextmanager
 def without(world, *members):
     yield
@@ -218,6 +240,8 @@ MISTAKES = {
     "Db.stauts looks like a typo": with_client(status=None, stauts=Client.status),
     "Db.status must be a method `status(self)`": with_client(status=lambda self, path: None),
     "Db.status must return a `sim.workloads.Status`, or a list of them, not {": with_client(status=lambda self: {}),
+    "Db.status must be a method `status(self)`, not a property": with_client(status=property(Client.status)),
+    "`rules` would judge nothing": partial(check, client=type("Db", (Client,), {"status": None}), rules=[has_no_case]),
     "Status(term): must be an integer": with_client(status=lambda self: Status(term="1")),
     "Unexpected keyword argument 'leader'": with_client(status=lambda self: Status(leader=True)),
     "`follows='db-1:7000'`; give None, or the name or address of db-1": with_client(
@@ -254,6 +278,13 @@ CASES = {
     "sharded": lambda world: check(world, Sharded),
     "available": lambda world: available(world, Client, "db-1"),
     "unavailable": lambda world: available(world, NeedsDb1, "db-1"),
+    "blocked": lambda world: check(
+        world, WaitsForDb1, faults=without(world, "db-1"), available=Availability(2), timeout_seconds=30
+    ),
+    "loses its group": loses_its_group,
+    "never leads": lambda world: check(
+        world, type("Db", (Client,), {"status": lambda self: Status(is_leader=False)}), faults=nullcontext()
+    ),
     "without a majority": lambda world: available(world, NeedsDb1, "db-1", "db-2"),
     "despite its only dependency": lambda world: available(world, NeedsDb1, "db-1", "db-2", despite="db-1"),
 }

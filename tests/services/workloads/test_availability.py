@@ -57,6 +57,16 @@ def test_a_claim_about_a_service_ignores_outages_of_members():
     assert judge([period(2, 15, "xy"), period(2, 15, "a")], range(2, 15), expendable="xy") is None
 
 
+def test_writes_that_only_wait_leave_the_claim_in_doubt():
+    def is_in_doubt(*faults):
+        writes = [sim.checks.Operation(client="b", member="b", call="write", start=S, end=end * S) for end in (2, 9)]
+        attempts = [Attempt(write, write.end, is_write=True) for write in writes]
+        return AvailabilityJudge(LIMIT, MEMBERS, (), faults).is_in_doubt(attempts, 9 * S)
+
+    assert is_in_doubt(period(2, 8, "a"))
+    assert not is_in_doubt(period(2, 8, "ab"))
+
+
 def test_it_applies_only_to_an_outage_that_outlasts_the_limit():
     def has_applied(*faults):
         return AvailabilityJudge(LIMIT, MEMBERS, (), faults).has_applied(0, END * S)

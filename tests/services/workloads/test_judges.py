@@ -162,6 +162,10 @@ FAILING = [
         *("the event from 2 on is the deletion of 1 for a, but 2 for b", 4, COMPACTED, *THREE_CHANGES),
         *(resumed("a", None, (1, 1), (2, -1), (3, 2)), resumed("b", None, (1, None), (3, 2))),
     ),
+    (
+        *("b never sees the acknowledged write 1", 2, COMPACTED, resumed("b", None, (99, None)), publish(1)),
+        *(resumed("a", None, (1, 1)), resumed("b", 99)),
+    ),
     ("a committed append is lost", 2, ListAppend("serializable"), APPEND, op("transaction", READ, [None])),
 ]
 
@@ -208,6 +212,17 @@ def test_a_compacting_log_passes_unless_it_drops_an_event_after_its_gaps(actions
             if each["client"] == "b" and dropped in each["result"]:
                 each["result"].remove(dropped)
         assert judge(COMPACTED, *operations).outcome == "Fail"
+
+
+def test_gaps_alone_are_inconclusive():
+    assert judge(COMPACTED, publish(1), resumed("a", None, (1, None))).is_vacuous
+
+
+def test_a_transaction_is_a_write_if_it_appends():
+    operations = [
+        sim.checks.Operation(start=0, end=1, **fields) for fields in (APPEND, op("transaction", READ, [None]))
+    ]
+    assert [ListAppend("serializable").is_write(operation) for operation in operations] == [True, False]
 
 
 def test_a_lock_whose_grants_all_come_too_late_is_inconclusive():

@@ -5,8 +5,9 @@ import re
 import pytest
 
 import simharness as sim
-from simharness.services.reach import reach_of
+from simharness.services.reach import Reach, reach_of
 from simharness.simulator.checks.histories.proof import proof_of
+from simharness.support.secret_masks import Secrets
 from tests.services.apps import status_cases as cases
 from tests.services.test_runs import scenario_of
 from tests.services.test_search import search_of
@@ -116,6 +117,25 @@ def test_each_group_has_its_own_leader():
 )
 def test_availability_is_claimed_only_while_enough_peers_are_up(name, is_judged):
     assert reach_of(passing(run_of(cases.runs_a_case, name))).rules["available during faults"] == is_judged
+
+
+@pytest.mark.parametrize(
+    ("name", "note"),
+    [
+        ("blocked", "no write succeeds for more than 2 s"),
+        ("loses its group", "db-1 no longer reports a status in group g"),
+        ("never leads", "do not agree on a leader: db-1 does not lead"),
+    ],
+)
+def test_silence_is_no_pass(name, note):
+    assert note in proof_in(run_of(cases.runs_a_case, name)).note
+
+
+def test_an_error_is_masked_before_it_is_cut(monkeypatch):
+    value = "Zq8xK2mPv7Lw4Rt9Yb3N"
+    monkeypatch.setattr("simharness.services.reach.known_secrets", lambda: Secrets((("TOKEN", value),)))
+    (gap,) = Reach(actions={"compact": 0}, action_errors={"compact": "." * 70 + value}).gaps()
+    assert value[:4] not in gap
 
 
 def test_a_majority_that_takes_no_write_fails():

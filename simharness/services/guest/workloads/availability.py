@@ -5,7 +5,7 @@ only peers that the system can do without. The other members are *healthy*.
 """
 
 import math
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -82,17 +82,28 @@ class AvailabilityJudge:
 
     def violation(self, attempts: Sequence[Attempt]) -> Judgement | None:
         """Return a `Fail` for the first time without a write that is too long. `attempts` are in the order of their start."""
+        for since_ns, served_ns in self._silences(attempts):
+            failures = [each for each in attempts if not each.operation.is_ok and each.end_ns < served_ns]
+            if (judgement := self._violation_since(since_ns, failures)) is not None:
+                return judgement
+        return None
+
+    def is_in_doubt(self, attempts: Sequence[Attempt], until_ns: int) -> bool:
+        """Tell whether no write has succeeded in time, although the claim applied. That alone is no violation."""
+        periods = [(since_ns, since_ns + self._limit_ns) for since_ns, _ in self._silences(attempts)]
+        return any(end_ns <= until_ns and self._healthy(since_ns, end_ns) for since_ns, end_ns in periods)
+
+    def _silences(self, attempts: Sequence[Attempt]) -> Iterator[tuple[int, float]]:
+        """Yield each period without a successful write that exceeds the limit, and begins at a success or at a repair."""
         successes_ns = sorted(each.end_ns for each in attempts if each.is_write and each.operation.is_ok)
         first_ns = attempts[0].operation.start if attempts else 0
         for served_ns, next_served_ns in pairwise([first_ns, *successes_ns, math.inf]):
             if next_served_ns - served_ns <= self._limit_ns:
                 continue
-            failures = [each for each in attempts if not each.operation.is_ok and each.end_ns < next_served_ns]
             repairs_ns = [fault.end_ns + 1 for fault in self._faults if served_ns <= fault.end_ns < next_served_ns]
             for since_ns in sorted([int(served_ns), *repairs_ns]):
-                if (judgement := self._violation_since(since_ns, failures)) is not None:
-                    return judgement
-        return None
+                if next_served_ns - since_ns > self._limit_ns:
+                    yield since_ns, next_served_ns
 
     def _violation_since(self, since_ns: int, failures: Iterable[Attempt]) -> Judgement | None:
         """Return a `Fail` if each healthy member has failed a write that began after the limit.

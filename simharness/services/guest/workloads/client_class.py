@@ -94,6 +94,9 @@ class ClientClass:
                 )
 
     def _check(self, call: Call) -> None:
+        if call is STATUS and isinstance(getattr(self._class, call.name, None), property):
+            rule = f"must be a method `{call}`, not a property. If it is a helper, rename it to `_{call.name}`"
+            raise ArgumentError(WHERE, f"{self.name}.{call.name} {rule}")
         if self.has(call):
             method = getattr(self._class, call.name)
             # The signature of any other descriptor may or may not have `self`, so its first call has to tell.

@@ -49,6 +49,10 @@ class ListAppend(Workload):
         keys = random.choices(self._keys, k=random.randint(1, _MAX_STEPS))
         _run(client, [_random_step(client, key) for key in keys])
 
+    def is_write(self, operation: Operation) -> bool:
+        """Cover the transactions that append."""
+        return any(kind == "append" for kind, _, _ in operation.argument)
+
     def finish(self, client: RecordingClient) -> bool:
         """Read all keys, and return whether they have every committed append."""
         _run(client, [("read", key, None) for key in self._keys])

@@ -26,7 +26,7 @@ from simharness.services.guest.workloads.connection import Connection, NoResultE
 from simharness.services.guest.workloads.leader_claims import LeaderClaims
 from simharness.services.guest.workloads.settings import WorkloadSettings
 from simharness.services.guest.workloads.status import Status, checked_statuses
-from simharness.services.guest.workloads.status_rules import Rule, StatusRules, Violation
+from simharness.services.guest.workloads.status_rules import Rule, StatusRules, Violation, lost_group
 from simharness.services.guest.workloads.verdicts import (
     SLOW_RECOVERY_ADVICE,
     checked_judgement,
@@ -71,6 +71,8 @@ class MemberPolls:
         """The `id` of a poll is its index."""
         self._latest: dict[str, list[Operation]] = {}
         """The latest polls of each member whose latest attempt got an answer."""
+        self._first: dict[str, list[Operation]] = {}
+        """The same after the warm-up."""
         self._claims: dict[str, LeaderClaims] = {}
         self._names = {socket.gethostbyname(peer): peer for peer in settings.peers} if source.has(STATUS) else {}
         self._agree = True
@@ -102,6 +104,9 @@ class MemberPolls:
         elif errors := self._ask_until_answered(self._settings.recovery_seconds):
             member, error = errors.popitem()
             return f"{member} does not answer `status` even without faults. The last error: {error}"
+        if self._settings.rules and not self._status_connections:
+            return "`rules` would judge nothing, because there are no statuses. Give the client a method `status`"
+        self._first = dict(self._latest)
         polls = self._latest_polls(self._settings.members)
         has_roles = any(poll.result.is_leader is not None for poll in polls)
         # Of a preset's several groups, only the client knows which one matters.
@@ -228,6 +233,8 @@ class MemberPolls:
             targets = self._latest | targets
             target_polls = [poll for member in members for poll in targets.get(member, ())]
             violation = self._rules.unsettled(self._latest_polls(members), target_polls)
+            answers = {member: polls for member, polls in self._latest.items() if member in members}
+            violation = violation or lost_group(self._first, answers)
             if not errors and violation is None:
                 return
         for member, error in errors.items():

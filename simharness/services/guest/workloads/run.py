@@ -269,8 +269,10 @@ class WorkloadRun:
             faults.expect_workload(self._settings, self.actions.names)
             if self._polls.names_leader:
                 faults.expect_named_leader()
-        # A write that is merely slow must not count against a claim of availability.
-        if pace.timeout_ns and self._settings.timeout_seconds is None and self._settings.available is None:
+        if self._settings.available is not None:
+            # Clients that wait any longer would hide an outage, and a write that is merely slow must not count as one.
+            self._set_timeouts(min(self._timeout_seconds, self._settings.available.seconds))
+        elif pace.timeout_ns and self._settings.timeout_seconds is None:
             self._set_timeouts(min(self._timeout_seconds, pace.timeout_ns / NS_PER_S))
         steps = [partial(self._take_steps, client) for client in self._clients]
         round_ns = pace.round_ns or round_ns_for(round((self._settings.seconds or 0) * NS_PER_S))
@@ -412,7 +414,8 @@ class WorkloadRun:
         if (judgement := judge.violation(attempts)) is not None:
             self._fail(judgement, error_of_rule(AVAILABILITY_RULE))
         writes_ns = [attempt.operation.start for attempt in attempts if attempt.is_write]
-        return {AVAILABILITY_RULE: bool(writes_ns) and judge.has_applied(attempts[0].operation.start, writes_ns[-1])}
+        has_applied = bool(writes_ns) and judge.has_applied(attempts[0].operation.start, writes_ns[-1])
+        return {AVAILABILITY_RULE: has_applied and not judge.is_in_doubt(attempts, writes_ns[-1])}
 
     def _check_availability(self, calls: Collection[str], since: int) -> None:
         """Work until each of `calls` has succeeded at each member, counting from the operation with the id `since`.

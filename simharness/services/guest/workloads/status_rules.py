@@ -4,7 +4,7 @@ A *poll* is an `Operation` whose result is one `Status`. Most rules hold at all 
 arrives. Two hold only *in the end*, when the faults are over and the members have had time to recover.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import Final, NamedTuple
 
@@ -54,12 +54,13 @@ class StatusRules:
         self._digests: dict[tuple[str, str, int], Operation] = {}
         """The first poll with a digest for each group and position."""
         self._fields: set[tuple[str, str]] = set()
-        """Each group that has had a leader, with the field that has named it."""
+        """Each group whose members report their roles, with the fields that they use."""
 
     def add(self, poll: Operation) -> Violation | None:
         """Compare a poll with the earlier ones, and return the first violation."""
         status = poll.result
-        self._fields |= {(status.group, field) for field in ("is_leader", "follows") if getattr(status, field)}
+        fields = [field for field in ("is_leader", "follows") if getattr(status, field) is not None]
+        self._fields |= {(status.group, field) for field in fields}
         violations = [self._fall_of(field, poll) for field in _RISING_FIELDS]
         violations += [self._second_leader(poll), self._other_data(poll)]
         return next(filter(None, violations), None)
@@ -145,6 +146,24 @@ class StatusRules:
                     if (position := getattr(poll.result, field)) < target:
                         note = f"{poll.member}{_in_group(poll)} has not caught up: its {field} is {position}"
                         yield Violation(Rule.CAUGHT_UP, f"{note}, and {ahead.member} had {target}", [ahead, poll])
+
+
+def lost_group(first: Mapping[str, Sequence[Operation]], latest: Mapping[str, Sequence[Operation]]) -> Violation | None:
+    """Return a violation if a member has dropped out of a group, unless it has moved or another has taken its place.
+
+    The arguments have the answer of each member before the faults, and in the end.
+    """
+    before = _by_group(poll for member in latest for poll in first.get(member, ()))
+    after = _by_group(poll for polls in latest.values() for poll in polls)
+    for group, polls in after.items():
+        if len(polls) >= len(before.get(group, ())):
+            continue
+        for earlier in before[group]:
+            member = str(earlier.member)
+            if len(latest[member]) < len(first[member]) and all(poll.member != member for poll in polls):
+                note = f"{member} no longer reports a status{_in_group(earlier)}"
+                return Violation(Rule.CAUGHT_UP, note, [earlier, *polls])
+    return None
 
 
 def _by_group(polls: Iterable[Operation]) -> dict[str, list[Operation]]:

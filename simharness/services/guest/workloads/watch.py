@@ -99,8 +99,12 @@ class Watch(Workload):
         violations = [_wrong_event(changes, stream.events) for stream in streams.values()]
         violations += [_divergence(changes, first, second) for first, second in combinations(streams.values(), 2)]
         violations += [_miss(changes, stream, streams.values()) for stream in streams.values()]
-        passed = Judgement("Pass", f"{len(streams)} subscribers see all acknowledged writes in one order")
-        return next((judgement for judgement in violations if judgement is not None), passed)
+        if (judgement := next((each for each in violations if each is not None), None)) is not None:
+            return judgement
+        if any(stream.gaps for stream in streams.values()) and not any(stream.events for stream in streams.values()):
+            next_step = "Return `(position, None)` only for events that are gone"
+            return Judgement("Inconclusive", "the subscribers got only gaps", next_step=next_step, is_vacuous=True)
+        return Judgement("Pass", f"{len(streams)} subscribers see all acknowledged writes in one order")
 
 
 def _watch(client: RecordingClient) -> list[Any]:
@@ -165,11 +169,13 @@ def _missed_changes(changes: Mapping[int, Operation], stream: _Stream, streams: 
     seen = {event.value for event in stream.events}
 
     def may_be_in(gap: _Gap, value: int) -> bool:
+        change = changes[value]
+        if _precedes(gap.watch, change):
+            return False
         if value in positions:
             return gap.has(positions[value])
         # No subscriber has seen it, so only the times of the changes tell where it is.
-        change = changes[value]
-        return not _precedes(gap.watch, change) and not any(
+        return not any(
             (position >= gap.last and _precedes(changes[other], change))
             or (gap.after is not None and position <= gap.after + 1 and _precedes(change, changes[other]))
             for other, position in positions.items()

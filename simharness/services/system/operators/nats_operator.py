@@ -44,7 +44,8 @@ class NatsOperator:
         groups = {"$meta": reply["meta_cluster"]}
         for account in reply.get("account_details", ()):
             for stream in account.get("stream_detail", ()):
-                groups[f"{account['name']}/{stream['name']}".removeprefix("$G/")] = stream.get("cluster") or {}
+                if "cluster" in stream:
+                    groups[f"{account['name']}/{stream['name']}".removeprefix("$G/")] = stream["cluster"]
         leaders = {group: cluster.get("leader") for group, cluster in groups.items()}
         return [
             Status(group=group, is_leader=leader == self._member, follows=None if leader == self._member else leader)
