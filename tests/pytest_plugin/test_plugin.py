@@ -383,7 +383,7 @@ def interrupt():
     raise KeyboardInterrupt
 
 def test_it():
-    interrupt.__code__ = interrupt.__code__.replace(co_linetable=b"")
+    interrupt.__code__ = interrupt.__code__.replace(co_linetable=bytes([255] * 9))  # 255 stands for "no location"
     interrupt()
 """
 
