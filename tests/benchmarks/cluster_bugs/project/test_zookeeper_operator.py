@@ -45,6 +45,9 @@ servers = sim.service(
     files={"zoo.cfg": "zoo.cfg"},
     setup=SETUP,
     env={"SNAP_COUNT": st.sampled_from([100_000, 20, 2])},
+    # A removed server deletes itself from its configuration. It then cannot start, until it gets the first one again.
+    tolerate=["exit status 1: java.lang.RuntimeException: My id"],
+    rejoin_env={},
 )
 
 
