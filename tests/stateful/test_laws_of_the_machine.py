@@ -18,7 +18,7 @@ from simharness.search.options import FIX
 from simharness.simulator.checks.counts import EventCount
 from simharness.stateful.strategies import relays
 from simharness.strategies import relayed
-from tests.faults import FAULTS
+from tests.faults import PROPERTY_FAULTS
 from tests.stateful.running import REPO, STREAM_PROPERTY, explore, project, run_pytest
 from tests.stateful.toy import StoringKind, StreamHost, StreamKind
 
@@ -50,7 +50,7 @@ class EverythingAtOnce(SimulationMachine):
     """Every topology, every fault, snapshots, a quiet phase; its assertion holds always."""
 
     scenarios = st.one_of(*BASES)
-    faults = faults(*FAULTS.values())
+    faults = faults(*PROPERTY_FAULTS.values())
     assertions = (EventCount(event_kind="Nothing", max=0),)
     max_duration_ms = 2_000
     max_steps = 14
@@ -81,7 +81,7 @@ def test_law_1_the_file_and_the_machine_have_one_digest():
         examples, counters = examples + stats.counts.examples, counters + stats.counters
     assert examples >= 500
     of_programs = ("stall", "slow_disk", "connection_", "dns_")  # no base has a program; tests/processes/ counts these
-    assert [kind for kind in FAULTS if not counters[kind] and not kind.startswith(of_programs)] == []
+    assert [kind for kind in PROPERTY_FAULTS if not counters[kind] and not kind.startswith(of_programs)] == []
 
 
 def test_law_1_sees_a_difference(monkeypatch):

@@ -21,7 +21,7 @@ from simharness.simulator.scenario.faults.peers import PeerKill, PeerPause, Rest
 from simharness.stateful.fault_injectors.subject import PropertySubject
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.support.errors import ArgumentError
-from tests.faults import FAULTS
+from tests.faults import PROPERTY_FAULTS
 from tests.stateful.test_few_peers import Sender
 
 MS = sim.NS_PER_MS
@@ -184,13 +184,13 @@ def test_no_role_has_a_peer_that_faults_must_spare(role):
 
 @pytest.mark.slow
 def test_plans_have_few_kinds_and_reach_them_all():
-    _, subject = start(sim.faults(*FAULTS.values()))
+    _, subject = start(sim.faults(*PROPERTY_FAULTS.values()))
     plans = [draw_plan(seeded_draws(str(seed)), subject.window) for seed in range(300)]
     kinds = [{step.kind for incident in plan.incidents for step in incident.steps} for plan in plans]
     assert max(map(len, kinds)) == 3
     delays = [[step.delay_ms for step in incident.steps] for plan in plans for incident in plan.incidents]
     assert all(sorted(row) == row for row in delays), "else a cut could outlast its limit, until an earlier step's heal"
-    assert set().union(*kinds) == set(FAULTS) - ENDS
+    assert set().union(*kinds) == set(PROPERTY_FAULTS) - ENDS
 
 
 def test_durations_cross_each_timeout():

@@ -21,7 +21,7 @@ from simharness.support.errors import InputError, ScenarioError
 from simharness.support.units import NS_PER_MS
 from simharness.systems.swim.assertions import NoFlapWhileProbesOk
 from simharness.systems.swim.strategies import swim_meshes
-from tests.faults import FAULTS
+from tests.faults import PROPERTY_FAULTS
 from tests.stateful.running import whole_scenarios
 from tests.stateful.toy import StreamKind
 
@@ -80,7 +80,7 @@ def test_a_base_shrinks_to_few_peers_and_seed_0():
     assert (base.seed, base.default_link.latency_ns, base.default_link.loss_prob_ppm) == (0, 10 * NS_PER_MS, 100)
 
 
-ALL = faults(*FAULTS.values())
+ALL = faults(*PROPERTY_FAULTS.values())
 
 
 @settings(max_examples=40)
