@@ -35,6 +35,8 @@ class Reach(msgspec.Struct, kw_only=True, omit_defaults=True):
     """How many examples had each drawn setting."""
     rules: dict[str, int] = {}
     """How many examples gave each rule something to judge."""
+    doubts: dict[str, str] = {}
+    """Why a rule may not hold, although no example has failed."""
 
     def add(self, other: "Reach") -> None:
         """Add another example."""
@@ -42,6 +44,7 @@ class Reach(msgspec.Struct, kw_only=True, omit_defaults=True):
         self.action_errors = self.action_errors | other.action_errors
         self.settings = _sum(self.settings, other.settings)
         self.rules = _sum(self.rules, other.rules)
+        self.doubts = self.doubts | other.doubts
 
     def lines(self) -> Iterator[str]:
         """Yield a line each about the actions, the settings and the rules, unless there is nothing to say."""
@@ -51,11 +54,13 @@ class Reach(msgspec.Struct, kw_only=True, omit_defaults=True):
             settings = [f"{text} ({count})" for text, count in sorted(self.settings.items())]
             omitted = f" and {len(settings) - _MAX_SETTINGS} more" if len(settings) > _MAX_SETTINGS else ""
             yield printable(f"Drawn settings (examples): {', '.join(settings[:_MAX_SETTINGS])}{omitted}.")
-        if held := [name for name, count in self.rules.items() if count]:
+        yield from [f"In doubt: {name}; {reason}." for name, reason in self.doubts.items()]
+        rules = {name: count for name, count in self.rules.items() if name not in self.doubts}
+        if held := [name for name, count in rules.items() if count]:
             yield f"Rules that held: {', '.join(held)}."
-            if idle := [name for name, count in self.rules.items() if not count]:
+            if idle := [name for name, count in rules.items() if not count]:
                 yield f"Rules with nothing to judge: {', '.join(idle)}."
-        elif self.rules:
+        elif rules:
             yield "No rule about the members' state had anything to judge; see `sim.workloads.Status`."
 
     def gaps(self) -> Iterator[str]:
@@ -78,9 +83,11 @@ def reach_of(run: Run) -> Reach:
         elif event["kind"] == ACTION_ENDED and event["outcome"] == ActionOutcome.DONE:
             reach.actions = _sum(reach.actions, {event["name"]: 1})
         elif event["kind"] == ACTION_ENDED:
+            reach.actions.setdefault(event["name"], 0)
             reach.action_errors[event["name"]] = event["error"]
         elif event["kind"] == RULES_JUDGED:
             reach.rules = {name: int(has_judged) for name, has_judged in event["rules"].items()}
+            reach.doubts = dict(event["doubts"])
     return reach
 
 

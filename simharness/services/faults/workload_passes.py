@@ -3,7 +3,7 @@
 A run of real servers takes many seconds, so an example must get short early. Removing its last faults is
 easy, because the earlier run stays as it was. Removing its first faults changes everything after them: another
 member leads, and other operations are in flight. `with_last_faults_moved` makes up for that as far as it can, and
-tries its luck several times.
+tries its luck several times. `with_one_action_moved` does the same for an action and the faults that were aimed at it.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -18,6 +18,7 @@ from simharness.search.shrink import passes
 from simharness.search.shrink.passes import FaultIndices
 from simharness.search.shrink.plan_steps import steps_of
 from simharness.search.shrink.size import SMALL_RESULT
+from simharness.services.shared.operator_faults import OperatorAction
 from simharness.services.shared.service_table import WorkloadPace, pace_of, round_ns_for, table_of, with_pace
 from simharness.simulator.checks.histories.operations import EVENT
 from simharness.simulator.engine.records import EventRecord
@@ -36,6 +37,10 @@ _LAST_STEP_COUNTS: Final = (2, 4, 1, 8)
 _MAX_LEAD_ROUNDS: Final = 6
 """The moved faults come after at most this many rounds without faults."""
 _MAX_RANDOM_TRIES: Final = 24
+_LAST_ACTIONS: Final = 3
+_TRIES_PER_ACTION: Final = 12
+_AIMED_WITHIN_NS: Final = NS_PER_S
+"""A fault that begins this soon after an action moves with it."""
 _BACKGROUND_TAIL_NS: Final = 2 * NS_PER_S
 
 
@@ -78,7 +83,61 @@ def with_simpler_start(scenario: Scenario, aimed: _Aimed, landmarks: Landmarks) 
         noise = [fault for fault in passes.removable(scenario) if _is_noise(entries[fault[0]], scenario)]
         if noise:
             yield with_less_work(passes.without(scenario, noise), aimed, landmarks)
+        yield from with_one_action_moved(scenario, aimed, landmarks)
         yield from with_last_faults_moved(scenario, aimed, landmarks)
+
+
+def with_one_action_moved(scenario: Scenario, aimed: _Aimed, landmarks: Landmarks) -> Iterator[Scenario]:
+    """Yield each of the last actions alone with the faults around it, after the first write, the second, and so on.
+
+    Such a failure depends on the delays between them, which stay, and on the latest operations, which vary.
+    """
+    entries = faults_of(scenario)
+    begun = {
+        fault: entry
+        for fault in passes.removable(scenario)
+        if isinstance(entry := entries[fault[0]], Triggered) and entry in aimed and not entry.mutation.is_end(scenario)
+    }
+    actions = [entry for entry in begun.values() if isinstance(entry.mutation, OperatorAction)]
+    actions.sort(key=lambda entry: -aimed[entry].at_ns)
+    for number in range(1, _TRIES_PER_ACTION + 1):
+        for action in actions[:_LAST_ACTIONS]:
+            yield _around_action(scenario, action, number, begun, aimed, landmarks)
+
+
+def _around_action(
+    scenario: Scenario,
+    action: Triggered,
+    number: int,
+    begun: Mapping[FaultIndices, Triggered],
+    aimed: _Aimed,
+    landmarks: Landmarks,
+) -> Scenario:
+    """Give the faults near an action its trigger, and move that to the visit or the round `number`."""
+    entries = faults_of(scenario)
+    trigger = action.after
+    triggered_ns = aimed[action].at_ns - trigger.delay_ns
+    if trigger.site is None:
+        round_ns = pace_of(scenario).round_ns or round_ns_for(0)
+        shift_ns = max(0, trigger.delay_ns // round_ns - number) * round_ns
+        first_ns, lead_ns = aimed[action].at_ns, 0
+    else:
+        nth = min(number, trigger.nth)
+        first_ns, lead_ns = triggered_ns, (triggered_ns - landmarks.began_ns) * nth // trigger.nth
+        trigger, shift_ns = replace(trigger, nth=nth), 0
+    kept = []
+    last_ns = 0
+    for fault, start in begun.items():
+        is_near = first_ns <= aimed[start].at_ns <= aimed[action].at_ns + _AIMED_WITHIN_NS
+        if is_near and not _is_noise(start, scenario):
+            offset_ns = aimed[start].at_ns - start.after.delay_ns - triggered_ns - shift_ns
+            last_ns = max(last_ns, lead_ns + start.after.delay_ns + offset_ns)
+            kept += [
+                replace(entry, after=replace(trigger, delay_ns=entry.after.delay_ns + offset_ns))
+                for entry in [entries[index] for index in fault]
+                if isinstance(entry, Triggered) and passes.timing_of(entry).trigger == passes.timing_of(start).trigger
+            ]
+    return _with_only(scenario, kept, aimed[action].at_ns, last_ns, landmarks)
 
 
 def with_last_faults_moved(scenario: Scenario, aimed: _Aimed, landmarks: Landmarks) -> Iterator[Scenario]:
@@ -148,9 +207,14 @@ def _moved(
     moved_indices = set(chain(*faults))
     kept_indices = sorted(moved_indices.union(*background))
     kept = [move(entries[index]) if index in moved_indices else entries[index] for index in kept_indices]
-    renamed = passes.rename_peers(
-        kept, _swap_with_first_leader(scenario, landmarks, landmarks.began_ns + min(starts_ns))
-    )
+    return _with_only(scenario, kept, landmarks.began_ns + min(starts_ns), last_ns, landmarks)
+
+
+def _with_only(
+    scenario: Scenario, moved: Iterable[Mutation | Triggered], former_ns: int, last_ns: int, landmarks: Landmarks
+) -> Scenario:
+    """Replace the removable faults with some that began at `former_ns`. Their last now begins `last_ns` after its block."""
+    renamed = passes.rename_peers(moved, _swap_with_first_leader(scenario, landmarks, former_ns))
     protected = passes.without(scenario, passes.removable(scenario))
     return _ending_work_after(passes.with_mutations(scenario, [*faults_of(protected), *renamed]), last_ns)
 

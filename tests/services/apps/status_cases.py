@@ -244,8 +244,8 @@ MISTAKES = {
     "`rules` would judge nothing": partial(check, client=type("Db", (Client,), {"status": None}), rules=[has_no_case]),
     "Status(term): must be an integer": with_client(status=lambda self: Status(term="1")),
     "Unexpected keyword argument 'leader'": with_client(status=lambda self: Status(leader=True)),
-    "`follows='db-1:7000'`; give None, or the name or address of db-1": with_client(
-        status=lambda self: Status(follows="db-1:7000")
+    "`follows='db-7:7000'`; give None, or the name or address of db-1": with_client(
+        status=lambda self: Status(follows="db-7:7000")
     ),
     "a `digest` without the `revision` or `index`": with_client(status=lambda self: Status(digest=1)),
     "two statuses of one group": with_client(status=lambda self: [Status(), Status()]),
@@ -280,6 +280,9 @@ CASES = {
     "unavailable": lambda world: available(world, NeedsDb1, "db-1"),
     "blocked": lambda world: check(
         world, WaitsForDb1, faults=without(world, "db-1"), available=Availability(2), timeout_seconds=30
+    ),
+    "follows a port": lambda world: check(
+        world, type("Db", (Client,), {"status": lambda self: Status(follows="db-1:7000")}), faults=nullcontext()
     ),
     "loses its group": loses_its_group,
     "never leads": lambda world: check(

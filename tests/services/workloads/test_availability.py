@@ -61,7 +61,7 @@ def test_writes_that_only_wait_leave_the_claim_in_doubt():
     def is_in_doubt(*faults):
         writes = [sim.checks.Operation(client="b", member="b", call="write", start=S, end=end * S) for end in (2, 9)]
         attempts = [Attempt(write, write.end, is_write=True) for write in writes]
-        return AvailabilityJudge(LIMIT, MEMBERS, (), faults).is_in_doubt(attempts, 9 * S)
+        return AvailabilityJudge(LIMIT, MEMBERS, (), faults).doubt(attempts, 9 * S) != ""
 
     assert is_in_doubt(period(2, 8, "a"))
     assert not is_in_doubt(period(2, 8, "ab"))

@@ -131,6 +131,16 @@ def test_silence_is_no_pass(name, note):
     assert note in proof_in(run_of(cases.runs_a_case, name)).note
 
 
+def test_a_leader_may_be_named_with_its_port():
+    assert reach_of(passing(run_of(cases.runs_a_case, "follows a port"))).rules["one leader in the end"] == 1
+
+
+def test_a_rule_that_one_example_doubts_has_not_held():
+    reach = Reach(rules={"available": 1, "other": 1})
+    reach.add(Reach(rules={"available": 1}, doubts={"available": "a pause"}))
+    assert list(reach.lines()) == ["In doubt: available; a pause.", "Rules that held: other."]
+
+
 def test_an_error_is_masked_before_it_is_cut(monkeypatch):
     value = "Zq8xK2mPv7Lw4Rt9Yb3N"
     monkeypatch.setattr("simharness.services.reach.known_secrets", lambda: Secrets((("TOKEN", value),)))

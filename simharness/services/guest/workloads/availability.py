@@ -88,10 +88,13 @@ class AvailabilityJudge:
                 return judgement
         return None
 
-    def is_in_doubt(self, attempts: Sequence[Attempt], until_ns: int) -> bool:
-        """Tell whether no write has succeeded in time, although the claim applied. That alone is no violation."""
-        periods = [(since_ns, since_ns + self._limit_ns) for since_ns, _ in self._silences(attempts)]
-        return any(end_ns <= until_ns and self._healthy(since_ns, end_ns) for since_ns, end_ns in periods)
+    def doubt(self, attempts: Sequence[Attempt], until_ns: int) -> str:
+        """Describe a time in which the claim applied and no write succeeded, if there is one. That alone is no violation."""
+        for since_ns, _ in self._silences(attempts):
+            end_ns = since_ns + self._limit_ns
+            if end_ns <= until_ns and self._healthy(since_ns, end_ns):
+                return f"no write succeeded for more than {self._seconds:g} s, but too few were tried to fail the test"
+        return ""
 
     def _silences(self, attempts: Sequence[Attempt]) -> Iterator[tuple[int, float]]:
         """Yield each period without a successful write that exceeds the limit, and begins at a success or at a repair."""

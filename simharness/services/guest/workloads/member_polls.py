@@ -4,6 +4,7 @@ The status comes from the client's `status`, or else from the members' preset. T
 the role, which aims faults and is not judged: it cannot say which group it means.
 """
 
+import re
 import socket
 import threading
 import time
@@ -181,10 +182,13 @@ class MemberPolls:
             self._add(member, polls)
 
     def _with_host_name(self, status: Status, method: str) -> Status:
-        follows = self._names.get(status.follows or "", status.follows or None)
+        host = re.sub(r":\d+$", "", status.follows or "")
+        follows = self._names.get(host, host or None)
         if follows is not None and follows not in self._settings.peers:
             choices = ", ".join(self._settings.peers)
-            raise TypeError(f"{method} returns `follows={follows!r}`; give None, or the name or address of {choices}")
+            raise TypeError(
+                f"{method} returns `follows={status.follows!r}`; give None, or the name or address of {choices}"
+            )
         return replace(status, follows=follows)
 
     def _add(self, member: str, polls: list[Operation]) -> None:

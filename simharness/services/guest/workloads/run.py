@@ -111,6 +111,7 @@ class WorkloadRun:
         self._settings = settings
         self._inputs = inputs
         self._timeout_seconds = settings.timeout_seconds or USUAL_TIMEOUT_SECONDS
+        self._doubts: dict[str, str] = {}
         self._recorder = Recorder()
         self._errors: list[BaseException] = []
         """The errors of other threads that must end the test."""
@@ -162,7 +163,7 @@ class WorkloadRun:
             closing = [connection.close() for connection in self._connections]
             wait(filter(None, closing), self._timeout_seconds)
         raise_first(self._errors)
-        record(RULES_JUDGED, rules=self._polls.judged_rules | claims)
+        record(RULES_JUDGED, rules=self._polls.judged_rules | claims, doubts=self._doubts)
 
         if missing := [call for call in self._missing_calls(during_faults) if call in tried_calls]:
             reason = self._why_no_success(missing[0], "during the faults and the recovery")
@@ -414,8 +415,9 @@ class WorkloadRun:
         if (judgement := judge.violation(attempts)) is not None:
             self._fail(judgement, error_of_rule(AVAILABILITY_RULE))
         writes_ns = [attempt.operation.start for attempt in attempts if attempt.is_write]
-        has_applied = bool(writes_ns) and judge.has_applied(attempts[0].operation.start, writes_ns[-1])
-        return {AVAILABILITY_RULE: has_applied and not judge.is_in_doubt(attempts, writes_ns[-1])}
+        if writes_ns and (doubt := judge.doubt(attempts, writes_ns[-1])):
+            self._doubts[AVAILABILITY_RULE] = doubt
+        return {AVAILABILITY_RULE: bool(writes_ns) and judge.has_applied(attempts[0].operation.start, writes_ns[-1])}
 
     def _check_availability(self, calls: Collection[str], since: int) -> None:
         """Work until each of `calls` has succeeded at each member, counting from the operation with the id `since`.
