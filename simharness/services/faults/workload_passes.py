@@ -88,7 +88,7 @@ def with_simpler_start(scenario: Scenario, aimed: _Aimed, landmarks: Landmarks) 
 
 
 def with_one_action_moved(scenario: Scenario, aimed: _Aimed, landmarks: Landmarks) -> Iterator[Scenario]:
-    """Yield each of the last actions alone with the faults around it, after the first write, the second, and so on.
+    """Yield each of the last actions alone with the faults around it, in the first round, the second, and so on.
 
     Such a failure depends on the delays between them, which stay, and on the latest operations, which vary.
     """
@@ -113,17 +113,19 @@ def _around_action(
     aimed: _Aimed,
     landmarks: Landmarks,
 ) -> Scenario:
-    """Give the faults near an action its trigger, and move that to the visit or the round `number`."""
+    """Give the faults near an action its trigger, and move that to about the round `number`."""
     entries = faults_of(scenario)
     trigger = action.after
     triggered_ns = aimed[action].at_ns - trigger.delay_ns
+    round_ns = pace_of(scenario).round_ns or round_ns_for(0)
     if trigger.site is None:
-        round_ns = pace_of(scenario).round_ns or round_ns_for(0)
         shift_ns = max(0, trigger.delay_ns // round_ns - number) * round_ns
         first_ns, lead_ns = aimed[action].at_ns, 0
     else:
-        nth = min(number, trigger.nth)
-        first_ns, lead_ns = triggered_ns, (triggered_ns - landmarks.began_ns) * nth // trigger.nth
+        elapsed_ns = max(1, triggered_ns - landmarks.began_ns)
+        lead_ns = min(elapsed_ns, number * round_ns)
+        nth = max(1, trigger.nth * lead_ns // elapsed_ns)  # visits come at a steady rate
+        first_ns = triggered_ns
         trigger, shift_ns = replace(trigger, nth=nth), 0
     kept = []
     last_ns = 0

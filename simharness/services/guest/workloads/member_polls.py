@@ -89,7 +89,7 @@ class MemberPolls:
     @property
     def polls(self) -> list[Callable[[], None]]:
         """A function for each connection, which asks once. They may run in different threads, and raise `NoResultError`."""
-        polls = [partial(self._ask_status, connection) for connection in self._status_connections]
+        polls = [partial(self._poll_status, connection) for connection in self._status_connections]
         return [*polls, *[partial(self._ask_role, connection) for connection in self._role_connections]]
 
     @property
@@ -163,6 +163,14 @@ class MemberPolls:
 
     def _claims_of(self, group: str) -> LeaderClaims:
         return self._claims.setdefault(group, LeaderClaims(group))
+
+    def _poll_status(self, connection: Connection) -> None:
+        """Ask again at once if a restart may have broken the connection. The next writes could hide what the member has lost."""
+        if connection.member in self._latest:
+            with suppress(NoResultError):
+                self._ask_status(connection)
+                return
+        self._ask_status(connection)
 
     def _ask_status(self, connection: Connection) -> None:
         member = connection.member
