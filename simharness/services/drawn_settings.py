@@ -40,7 +40,7 @@ class _Setting(NamedTuple):
     """What reports put before its value, such as `LEVEL=`."""
     peer: str = ""
     """The replica, if each draws its own value."""
-    threshold: Threshold | None = None
+    threshold: Threshold[Service] | None = None
 
     @property
     def key(self) -> str:

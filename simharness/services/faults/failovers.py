@@ -55,7 +55,7 @@ def outline_of_workload(effects: Effects, cluster: Sequence[str]) -> WorkloadOut
     )
     # In a sharded system, a group of one member would never show a failover.
     polls = [record.event for record in events if record.event["kind"] == STATUS_EVENT]
-    sizes = Counter(group for group, _ in {(poll["status"].get("group", ""), poll["member"]) for poll in polls})
+    sizes = Counter(group for group, _ in sorted({(poll["status"].get("group", ""), poll["member"]) for poll in polls}))
     leader = max(reversed(changes), key=lambda change: sizes[change.group]).peer if changes and cluster else None
     return WorkloadOutline(
         work_ns=block.event["workload"],

@@ -13,7 +13,6 @@ from simharness.processes.guest.unmocked import sleep
 from simharness.processes.shared.service_events import EVENTS_READ, FAULTS_ENDED, WORKLOAD_ENDED
 from simharness.services.guest.leader_watch import LeaderWatch
 from simharness.services.guest.peer_channel import call, record
-from simharness.services.guest.workloads.settings import WorkloadSettings
 from simharness.services.shared.operator_faults import REPLACE_MEMBER, OperatorAction
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import BLOCK_FAULTS, GetFaultTimeLeft
@@ -106,19 +105,15 @@ class FaultBlock:
         """Tell the search that `LeaderNamed` events will name the leader, so that it need not guess."""
         self._fields["has_leader"] = True
 
-    def expect_workload(self, settings: WorkloadSettings, actions: Sequence[str]) -> None:
-        """Tell the search that a workload runs in this block, and which actions it offers."""
+    def expect_workload(self, fields: Mapping[str, object], actions: Sequence[str]) -> None:
+        """Tell the search that a workload runs in this block, and which actions it offers. `fields` go into `FaultsBegan`."""
         if DiskCorruption.kind in self._kinds:  # with one member corrupted, the loss of another may be one too many
             actions = [name for name in actions if name != REPLACE_MEMBER]
         if not self._allows_actions:
             actions = []
         if actions and OperatorAction.kind not in self._kinds:
             self._kinds.append(OperatorAction.kind)
-        self._fields["workload"] = round((settings.seconds or 0) * NS_PER_S)
-        self._fields |= {"members": settings.members, "subject": settings.subject, "actions": actions}
-        if settings.available is not None:
-            self._fields["available_ns"] = round(settings.available.seconds * NS_PER_S)
-            self._fields["expendable"] = settings.expendable
+        self._fields |= {**fields, "actions": actions}
 
     def __enter__(self) -> None:
         if self._leader_watch is not None:

@@ -62,7 +62,7 @@ from simharness.services.shared.world_requests import (
     StartsPeer,
     StopsPeer,
 )
-from simharness.services.system.definitions import ServiceSystem, as_tuple
+from simharness.services.system.definitions import Service, ServiceSystem, as_tuple
 from simharness.simulator.disk.corruption import FILE_CORRUPTED
 from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.network import Cut, Heal, Partition
@@ -453,7 +453,7 @@ class World:
             durations = {"seconds": seconds, "timeout_seconds": timeout_seconds, "recovery_seconds": recovery_seconds}
             claims = {"followers_write": followers_write, "rules": rules, "available": available}
             settings = checked_settings(self._system, members, clients, **claims, **durations)
-            operator = self._system.services[settings.subject].operator if settings.subject else None
+            operator = _operator_of(self._system.services.get(settings.subject))
             run = WorkloadRun(workload, client, operator, settings=settings, inputs=self._inputs, inject=self.inject)
             if run.actions.names:
                 self._custom_faults.kind_of(OperatorAction)
@@ -832,3 +832,11 @@ class World:
 
     def _wait_until_ready(self, peers: Iterable[str]) -> None:
         self._readiness.wait_for([peer for peer in peers if peer not in self._killed_peers])
+
+
+def _operator_of(service: Service | None) -> type | None:
+    if service is None or not service.operator:
+        return None
+    from simharness.services.guest.operators.by_name import OPERATORS  # noqa: PLC0415  # slow to import
+
+    return OPERATORS[service.operator]

@@ -113,11 +113,11 @@ class Service:
     """A command that prints a preset's server version without starting the server. `simharness doctor` runs it."""
     sql_login: SqlLogin | None = None
     """How a consistency check reads the tables of a preset's server."""
-    operator: Callable[[str], Any] | None = None
-    """A preset's client class for a workload, with `status` and the actions."""
-    thresholds: tuple[Threshold, ...] = ()
+    operator: str = ""
+    """The name of a preset's client class for a workload, with `status` and the actions."""
+    thresholds: tuple[Threshold["Service"], ...] = ()
     """The settings that a preset draws if it is the subject of a workload."""
-    recipe: Recipe | None = None
+    recipe: Recipe["Service"] | None = None
     """Builds the service with other values, if some of its arguments are strategies."""
 
 

@@ -26,7 +26,7 @@ from simharness.services.system.definitions import (
     with_strategies,
     words_of,
 )
-from simharness.services.system.operators import etcd_operator, mongodb_operator, nats_operator
+from simharness.services.system.equipment import equip_etcd, equip_mongodb, equip_nats
 from simharness.services.system.ready_line import ReadyLine
 from simharness.support.errors import ArgumentError
 
@@ -228,7 +228,7 @@ def etcd(*flags: str, server: ServerPath = None, **options: Any) -> Service:
         "ready": ReadyLine("ready to serve client requests", 2379, b"GET /health HTTP/1.0\r\n\r\n", rb"HTTP/\S+ 200"),
         "install": binary.install,
     }
-    preset_service = etcd_operator.equip(service(command, **(_COMMON_DEFAULTS | defaults | options)), flags)
+    preset_service = equip_etcd(service(command, **(_COMMON_DEFAULTS | defaults | options)), flags)
     return replace(preset_service, usual_port=2379, version_command=(binary.program, "--version"))
 
 
@@ -377,7 +377,7 @@ def nats(*flags: str, server: ServerPath = None, **options: Any) -> Service:
         return [binary.program, f"--name={name}", "--store_dir=data", *cluster, *flags]
 
     defaults: dict[str, Any] = {"ready": ReadyLine("Server is ready", 4222, reply=b"INFO"), "install": binary.install}
-    preset_service = nats_operator.equip(service(command, **(_COMMON_DEFAULTS | defaults | options)), flags)
+    preset_service = equip_nats(service(command, **(_COMMON_DEFAULTS | defaults | options)), flags)
     return replace(preset_service, usual_port=4222, version_command=(binary.program, "--version"))
 
 
@@ -453,7 +453,7 @@ def mongodb(*flags: str, replicas: int = 1, server: ServerPath = None, **options
     command = [binary.program, *base_settings, *replica_flags, *flags]
     preset_service = service(command, replicas=replicas, **(_COMMON_DEFAULTS | defaults | options))
     if replicas > 1:
-        preset_service = mongodb_operator.equip(preset_service, flags)
+        preset_service = equip_mongodb(preset_service, flags)
     return replace(preset_service, usual_port=27017, version_command=(binary.program, "--version"))
 
 

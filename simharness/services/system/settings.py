@@ -10,39 +10,37 @@ The test peer imports this module too, so it imports Hypothesis only once it has
 import re
 import sys
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from simharness.support.errors import ArgumentError
 
-if TYPE_CHECKING:
-    from simharness.services.system.definitions import Service
-
+_Service = TypeVar("_Service")
 Place = tuple[str | int, ...]
 """The names and indices that lead to a strategy."""
 _MAX_DRAWS: Final = 100
 _STRATEGY_AS_TEXT: Final = re.compile(r"(?<![\w.])(sampled_from\([\[(]|(integers|floats)\(min_value=)")
 
 
-class Threshold(NamedTuple):
+class Threshold(NamedTuple, Generic[_Service]):
     """A setting that a preset draws when it is the subject of a workload. No value changes the server's guarantees."""
 
     name: str
     values: Sequence[object]
     """The values besides the server's default, the mildest first. A repeated value is more likely."""
-    apply: Callable[["Service", object], "Service"]
+    apply: Callable[[_Service, object], _Service]
     conflicts: Collection[str] = ()
     """The flags and variables with which the user has made the choice."""
     is_always_set: bool = False
     """Whether only the shrinker leaves it at its default."""
 
 
-class Recipe(NamedTuple):
+class Recipe(NamedTuple, Generic[_Service]):
     """The call that has built a service. `arguments` has positional arguments under their index."""
 
-    build: Callable[..., "Service"]
+    build: Callable[..., _Service]
     arguments: Mapping[str | int, Any]
 
-    def with_values(self, values: Mapping[Place, object]) -> "Service":
+    def with_values(self, values: Mapping[Place, object]) -> _Service:
         """Repeat the call. A strategy whose place is not in `values` gets its default."""
         arguments = filled(self.arguments, values)
         positional = [value for key, value in arguments.items() if isinstance(key, int)]

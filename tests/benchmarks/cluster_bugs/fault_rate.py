@@ -27,6 +27,9 @@ SYSTEMS: Final = {
     ),
 }
 
+_KNOWN_PANIC = "failed to find local ID"
+"""A bug of Debian's etcd; see `properties/real/etcd/`."""
+
 
 def main(arguments: Sequence[str]) -> int:
     """Print a row for each search, and return the exit code."""
@@ -54,7 +57,8 @@ def main(arguments: Sequence[str]) -> int:
                 f"{result['virtual_ns'] / 1e9 / minutes:.0f} virtual seconds\n"
             )
             sys.stdout.flush()
-            has_failed |= result["verdict"] in ("Fail", "Inconclusive")
+            unknown = [failure for failure in result["failures"] if _KNOWN_PANIC not in failure["headline"]]
+            has_failed |= bool(unknown) or result["verdict"] == "Inconclusive"
     return 1 if has_failed else 0
 
 

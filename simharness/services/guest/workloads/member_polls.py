@@ -103,7 +103,7 @@ class MemberPolls:
         if self._is_from_preset:
             self._try_preset()
         elif errors := self._ask_until_answered(self._settings.recovery_seconds):
-            member, error = errors.popitem()
+            member, error = next(iter(errors.items()))
             return f"{member} does not answer `status` even without faults. The last error: {error}"
         if self._settings.rules and not self._status_connections:
             return "`rules` would judge nothing, because there are no statuses. Give the client a method `status`"
@@ -207,7 +207,7 @@ class MemberPolls:
         self._add_claims(polls)
         for poll in polls:
             if (violation := self._rules.add(poll)) and not self._has_failed:
-                self._fail(violation, error_of_rule(violation.rule))
+                self._fail(violation)
         self._note_agreement()
 
     def _add_claims(self, polls: Sequence[Operation]) -> None:
@@ -254,7 +254,7 @@ class MemberPolls:
             fail(note, ServiceNotReadyError)
         assert violation is not None
         note = f"{seconds} s after the faults, {violation.note}. {SLOW_RECOVERY_ADVICE}"
-        self._fail(violation._replace(note=note), error_of_rule(violation.rule))
+        self._fail(violation._replace(note=note))
 
     def _is_judged_by(self, name: str, result: object) -> bool:
         """Raise unless the result of a user's rule passes or is vacuous. Return whether it passes."""
@@ -270,9 +270,11 @@ class MemberPolls:
             raise AssertionError(str(judgement))
         return True
 
-    def _fail(self, violation: Violation, error_class: type[Exception]) -> NoReturn:
+    def _fail(self, violation: Violation) -> NoReturn:
         self._has_failed = True
-        fail(violation.note, error_class, statuses=self._ids_of(violation.polls))
+        # A loss of data breaks either rule, depending on whether a poll or a write comes next. It must shrink as one failure.
+        name = "members keep their data" if violation.rule in (Rule.REVISION, Rule.EQUAL_DATA) else violation.rule
+        fail(violation.note, error_of_rule(name), statuses=self._ids_of(violation.polls))
 
     def _ids_of(self, polls: Sequence[Operation]) -> list[int]:
         with suppress(ValueError):

@@ -267,7 +267,7 @@ class WorkloadRun:
     def _work_during(self, faults: AbstractContextManager[object]) -> None:
         pace = self._inputs.pace
         if isinstance(faults, FaultBlock):
-            faults.expect_workload(self._settings, self.actions.names)
+            faults.expect_workload(self._settings.block_fields(), self.actions.names)
             if self._polls.names_leader:
                 faults.expect_named_leader()
         if self._settings.available is not None:

@@ -11,6 +11,7 @@ from simharness.services.system.definitions import ServiceSystem, as_tuple
 from simharness.simulator.checks.histories.operations import Operation
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
+from simharness.support.units import NS_PER_S
 
 _MIN_DEFAULT_CLIENTS: Final = 3
 StatusRule = Callable[[Sequence[Operation]], object]
@@ -36,6 +37,13 @@ class WorkloadSettings(NamedTuple):
     """The service whose replicas are exactly the members, if there is one."""
     rejoin_envs: Mapping[str, Mapping[str, str] | None]
     """The option `rejoin_env` of each member."""
+
+    def block_fields(self) -> dict[str, object]:
+        """Return what the search learns from the workload's `FaultsBegan`."""
+        fields = {"workload": round((self.seconds or 0) * NS_PER_S), "members": self.members, "subject": self.subject}
+        if self.available is None:
+            return fields
+        return fields | {"available_ns": round(self.available.seconds * NS_PER_S), "expendable": self.expendable}
 
 
 def checked_settings(

@@ -6,21 +6,12 @@ Sources: the pages "Monitoring", "JetStream wire API reference" and "Client prot
 import json
 import random
 import socket
-from collections.abc import Sequence
-from dataclasses import replace
-from typing import Any, Final
+from typing import Any
 
+from simharness.services.guest.operators.json_http import TIMEOUT_SECONDS, JsonHttp
 from simharness.services.guest.workloads.calls import Refused, action
 from simharness.services.guest.workloads.status import Status
-from simharness.services.system.definitions import Service
-from simharness.services.system.operators.json_http import TIMEOUT_SECONDS, JsonHttp
-from simharness.services.system.settings import Threshold
-
-_MONITORING_PORT: Final = 8222
-_MONITORING_FLAGS: Final = ("-m", "--m", "-http_port", "--http_port", "-ms", "--ms", "-https_port", "--https_port")
-_CONFIG_FLAGS: Final = ("-c", "--c", "-config", "--config")
-_JETSTREAM_FLAGS: Final = ("-js", "--js", "-jetstream", "--jetstream")
-_CONFIG_FILE: Final = "thresholds.conf"
+from simharness.services.system.equipment import NATS_MONITORING_PORT
 
 
 class NatsOperator:
@@ -37,7 +28,7 @@ class NatsOperator:
 
     def status(self) -> list[Status]:
         """Return whom this server follows in the group of the metadata, and in each replicated stream."""
-        self._http = self._http or JsonHttp(self._member, _MONITORING_PORT)
+        self._http = self._http or JsonHttp(self._member, NATS_MONITORING_PORT)
         _, reply = self._http.request("/jsz?accounts=true&streams=true")
         if "meta_cluster" not in reply:
             raise Refused("JetStream has not started")
@@ -88,36 +79,3 @@ class NatsOperator:
         """Make the leader of a consumer hand over."""
         stream = self._choose("STREAM.NAMES", "streams")
         self._request(f"CONSUMER.LEADER.STEPDOWN.{stream}.{self._choose(f'CONSUMER.NAMES.{stream}', 'consumers')}")
-
-
-def _with_words(service: Service, *words: str) -> Service:
-    assert not callable(service.command)  # a threshold gets the service of one replica
-    return replace(service, command=(*service.command, *words))
-
-
-def _with_catch_up_limit(service: Service, limit: object) -> Service:
-    write = (
-        "sh",
-        "-c",
-        f"# write {_CONFIG_FILE}\necho 'jetstream {{ max_outstanding_catchup: {limit} }}' > {_CONFIG_FILE}",
-    )
-    return _with_words(replace(service, setup=(*service.setup, write)), f"--config={_CONFIG_FILE}")
-
-
-_THRESHOLDS: Final = (
-    Threshold(
-        "--http_port",
-        [_MONITORING_PORT],
-        lambda service, port: _with_words(service, f"--http_port={port}"),
-        (*_MONITORING_FLAGS, *_CONFIG_FLAGS),
-        is_always_set=True,
-    ),
-    Threshold("max_outstanding_catchup", (4096, 256), _with_catch_up_limit, _CONFIG_FLAGS),
-)
-
-
-def equip(service: Service, flags: Sequence[str]) -> Service:
-    """Add the operator and the thresholds to a JetStream cluster."""
-    if service.replicas == 1 or not any(flag in _JETSTREAM_FLAGS for flag in flags):
-        return service
-    return replace(service, operator=NatsOperator, thresholds=_THRESHOLDS)

@@ -3,14 +3,11 @@
 Sources: the pages of `replSetGetStatus`, `replSetStepDown`, `replSetReconfig` and `fsync` in MongoDB's manual.
 """
 
-from collections.abc import Callable, Sequence
-from dataclasses import replace
+from collections.abc import Callable
 from typing import Any, Final
 
 from simharness.services.guest.workloads.calls import Refused, action
 from simharness.services.guest.workloads.status import Status
-from simharness.services.system.definitions import Service
-from simharness.services.system.settings import Threshold
 
 _TIMEOUT_MS: Final = 4_000
 _PRIMARY: Final = "PRIMARY"
@@ -96,22 +93,3 @@ class MongoOperator:
 
 def _host_of(address: str) -> str:
     return address.partition(":")[0]
-
-
-def _with_words(*words: str) -> Callable[[Service, object], Service]:
-    def apply(service: Service, value: object) -> Service:
-        assert not callable(service.command)  # a threshold gets the service of one replica
-        return replace(service, command=(*service.command, *[word.format(value) for word in words]))
-
-    return apply
-
-
-def equip(service: Service, flags: Sequence[str]) -> Service:
-    """Add the operator, and the thresholds that the user's flags do not mention."""
-    values = {"syncdelay": (5, 1), "replBatchLimitOperations": (10, 1), "bgSyncOplogFetcherBatchSize": (10, 1)}
-    thresholds = [
-        Threshold(name, values[name], _with_words("--setParameter", f"{name}={{}}"), ("--config", "-f"))
-        for name in values
-        if not any(name in str(flag) for flag in flags)
-    ]
-    return replace(service, operator=MongoOperator, thresholds=tuple(thresholds))

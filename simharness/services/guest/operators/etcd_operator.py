@@ -6,24 +6,18 @@ Sources: etcd's "Maintenance" and "Runtime reconfiguration" guides, and its `rpc
 import json
 import random
 import zlib
-from collections.abc import Sequence
-from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, Final
 
+from simharness.services.guest.operators.json_http import JsonHttp
 from simharness.services.guest.workloads.calls import Refused, action
 from simharness.services.guest.workloads.status import Status
-from simharness.services.system.definitions import Service
-from simharness.services.system.operators.json_http import JsonHttp
-from simharness.services.system.settings import Threshold
 
 _ALL_KEYS: Final = {"key": "AA==", "range_end": "AA==", "serializable": True}
 _MAX_HASHED_KEYS: Final = 500
 _OLD_PREFIXES: Final = {"3.0": "v3alpha", "3.1": "v3alpha", "3.2": "v3alpha", "3.3": "v3beta"}
 _REJECTED_CHANGES: Final = ("unhealthy cluster", "not enough started members")
 """etcd checks these before it proposes a change of members."""
-_OWN_CLUSTER_FLAGS: Final = ("--initial-cluster", "--initial-cluster-state", "--discovery", "--discovery-srv")
-_CONFIG_FILE: Final = ("--config-file", "ETCD_CONFIG_FILE")
 
 
 class EtcdOperator:
@@ -133,31 +127,3 @@ class EtcdOperatorWithMembers(EtcdClusterOperator):
 
 def _peer_url(member: str) -> str:
     return f"http://{member}:2380"
-
-
-def _threshold(flags: Sequence[str], values: Sequence[int]) -> Threshold:
-    """Set the first flag through its variable, which a version without that flag ignores. The others are its newer names."""
-    variables = [f"ETCD_{flag.removeprefix('--').replace('-', '_').upper()}" for flag in flags]
-
-    def apply(service: Service, value: object) -> Service:
-        return replace(service, env={**service.env, variables[0]: str(value)})
-
-    short_flags = [flag.removeprefix("-") for flag in flags]  # Go accepts one dash too
-    return Threshold(variables[0], values, apply, (*flags, *short_flags, *variables, *_CONFIG_FILE))
-
-
-_THRESHOLDS: Final = (
-    _threshold(["--snapshot-count"], (100, 10, 1)),
-    _threshold(["--experimental-compaction-batch-limit", "--compaction-batch-limit"], (2, 1, 1)),
-)
-
-
-def equip(service: Service, flags: Sequence[str]) -> Service:
-    """Add the operator and the thresholds. Members are replaced only if the preset has formed the cluster."""
-    if service.replicas == 1:
-        return replace(service, operator=EtcdOperator, thresholds=_THRESHOLDS)
-    names = {*[f"--{str(flag).lstrip('-').partition('=')[0]}" for flag in flags], *service.env}
-    if not names.isdisjoint((*_OWN_CLUSTER_FLAGS, *_CONFIG_FILE, "ETCD_INITIAL_CLUSTER_STATE")):
-        return replace(service, operator=EtcdClusterOperator, thresholds=_THRESHOLDS)
-    rejoin_env = {"ETCD_INITIAL_CLUSTER_STATE": "existing", **(service.rejoin_env or {})}
-    return replace(service, operator=EtcdOperatorWithMembers, thresholds=_THRESHOLDS, rejoin_env=rejoin_env)
