@@ -28,7 +28,7 @@ SYSTEMS: Final = {
 }
 
 _KNOWN_PANIC = "failed to find local ID"
-"""A bug of Debian's etcd; see `properties/real/etcd/`."""
+"""Debian's etcd has this bug: https://github.com/etcd-io/etcd/issues/21966"""
 
 
 def main(arguments: Sequence[str]) -> int:
