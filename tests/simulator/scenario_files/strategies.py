@@ -6,14 +6,14 @@ import msgspec
 from hypothesis import strategies as st
 
 from simharness.simulator.hosts.kind import Kind
-from simharness.simulator.scenario.faults.command import to_toml_value
+from simharness.simulator.scenario.faults.command import GiveCommand, to_toml_value
 from simharness.simulator.scenario.faults.peers import ClockOffset
 from simharness.simulator.scenario.faults.relays import RelayCapacityChange
 from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, LinkRef, RelayDecl
 from simharness.simulator.scenario.mutations import PeerMutation
 from simharness.simulator.scenario.scenario import LinkDecl, MeshDecl, PeerDecl, Scenario, SnapshotDecl
 from simharness.support.units import PPM, U64_MAX
-from tests.faults import MUTATION_TYPES
+from tests.faults import PROPERTY_FAULTS
 from tests.simulator.checks.registered import ASSERTION_TYPES
 from tests.simulator.scenario_files.oracle import mesh_pairs, one_route_each
 
@@ -217,7 +217,7 @@ def scenarios(draw: st.DrawFn) -> Scenario:
         default_link=draw(POLICIES),
         peers=peers,
         **network,
-        mutations=some(MUTATION_TYPES),
+        mutations=some((*PROPERTY_FAULTS.values(), GiveCommand)),
         snapshots=tuple(SnapshotDecl(at_ns=at_ns) for at_ns in draw(st.lists(st.integers(0, end_ns), max_size=3))),
         assertions=assertions,
     )
