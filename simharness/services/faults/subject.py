@@ -183,9 +183,8 @@ class ServiceSubject:
         elif kind == LEADER_NAMED:
             self._leaders.name(record.event["leader"], record.virtual_time_ns, record.event.get("group", ""))
         elif kind == STATUS_EVENT:
-            self._members_by_group.setdefault(record.event["status"].get("group", ""), {})[record.event["member"]] = (
-                None
-            )
+            members = self._members_by_group.setdefault(record.event["status"].get("group", ""), {})
+            members[record.event["member"]] = None
         elif kind == MEMBERS_AGREE:
             self.members_agree = record.event["agree"]
         elif kind == WORKLOAD_ENDED:

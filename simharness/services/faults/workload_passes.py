@@ -92,17 +92,27 @@ def with_one_action_moved(scenario: Scenario, aimed: _Aimed, landmarks: Landmark
 
     Such a failure depends on the delays between them, which stay, and on the latest operations, which vary.
     """
-    entries = faults_of(scenario)
-    begun = {
-        fault: entry
-        for fault in passes.removable(scenario)
-        if isinstance(entry := entries[fault[0]], Triggered) and entry in aimed and not entry.mutation.is_end(scenario)
-    }
+    begun = _begun_faults(scenario, aimed)
     actions = [entry for entry in begun.values() if isinstance(entry.mutation, OperatorAction)]
     actions.sort(key=lambda entry: -aimed[entry].at_ns)
     for number in range(1, _TRIES_PER_ACTION + 1):
         for action in actions[:_LAST_ACTIONS]:
             yield _around_action(scenario, action, number, begun, aimed, landmarks)
+
+
+def _begun_faults(scenario: Scenario, aimed: _Aimed) -> dict[FaultIndices, Triggered]:
+    """Return the removable faults that began in the failing run, each with the entry that begins it."""
+    entries = faults_of(scenario)
+    begun = {}
+    for fault in passes.removable(scenario):
+        entry = entries[fault[0]]
+        if isinstance(entry, Triggered) and entry in aimed and not entry.mutation.is_end(scenario):
+            begun[fault] = entry
+    return begun
+
+
+def _round_ns(scenario: Scenario) -> int:
+    return pace_of(scenario).round_ns or round_ns_for(0)
 
 
 def _around_action(
@@ -117,16 +127,18 @@ def _around_action(
     entries = faults_of(scenario)
     trigger = action.after
     triggered_ns = aimed[action].at_ns - trigger.delay_ns
-    round_ns = pace_of(scenario).round_ns or round_ns_for(0)
+    round_ns = _round_ns(scenario)
     if trigger.site is None:
         shift_ns = max(0, trigger.delay_ns // round_ns - number) * round_ns
-        first_ns, lead_ns = aimed[action].at_ns, 0
+        first_ns = aimed[action].at_ns
+        lead_ns = 0
     else:
         elapsed_ns = max(1, triggered_ns - landmarks.began_ns)
         lead_ns = min(elapsed_ns, number * round_ns)
         nth = max(1, trigger.nth * lead_ns // elapsed_ns)  # visits come at a steady rate
         first_ns = triggered_ns
-        trigger, shift_ns = replace(trigger, nth=nth), 0
+        trigger = replace(trigger, nth=nth)
+        shift_ns = 0
     kept = []
     last_ns = 0
     for fault, start in begun.items():
@@ -145,12 +157,8 @@ def _around_action(
 def with_last_faults_moved(scenario: Scenario, aimed: _Aimed, landmarks: Landmarks) -> Iterator[Scenario]:
     """Yield the last steps with the whole background, and then random parts of both."""
     entries = faults_of(scenario)
-
-    def has_begun(fault: FaultIndices) -> bool:
-        entry = entries[fault[0]]
-        return entry in aimed and not mutation_of(entry).is_end(scenario)
-
-    all_steps = [[*filter(has_begun, step)] for step in steps_of(scenario, aimed.items())]
+    begun = _begun_faults(scenario, aimed)
+    all_steps = [[fault for fault in step if fault in begun] for step in steps_of(scenario, aimed.items())]
     background = [fault for fault in chain(*all_steps) if _is_background(entries[fault[0]])]
     steps = list(filter(None, [[fault for fault in step if fault not in background] for step in all_steps]))
     if not steps:
@@ -192,7 +200,7 @@ def _moved(
     starts_ns = [
         aimed[entry].at_ns - landmarks.began_ns for fault in faults if isinstance(entry := entries[fault[0]], Triggered)
     ]
-    round_ns = pace_of(scenario).round_ns or round_ns_for(0)
+    round_ns = _round_ns(scenario)
     shift_ns = (min(starts_ns) // round_ns - lead_rounds) * round_ns
     shift_ns = max(0, shift_ns)  # a later fault might come after the workload
     last_ns = max(starts_ns) - shift_ns
