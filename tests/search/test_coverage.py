@@ -137,6 +137,9 @@ ALONE = (
 """Kinds with a test of their own."""
 OF_SOCKETS = ("connection_reset", "connection_drop", "dns_failure", "dns_delay")
 """Kinds that tests/processes/test_wire.py counts."""
+OF_SERVICES = ("operator_action", "upgrade")
+"""Kinds that tests/services/workloads/test_statuses.py and tests/processes/executable/test_operators.py count."""
+ELSEWHERE = (*ON_A_LIVE_PEER, *OF_SOCKETS, *OF_SERVICES, *ALONE)
 
 
 def drawn(kind):
@@ -146,7 +149,7 @@ def drawn(kind):
     return echo, False, (find(drawn, lambda fault: fault.duration_ns >= S),)
 
 
-@pytest.mark.parametrize("kind", [kind for kind in FAULTS if kind not in (*ON_A_LIVE_PEER, *OF_SOCKETS, *ALONE)])
+@pytest.mark.parametrize("kind", [kind for kind in FAULTS if kind not in ELSEWHERE])
 def test_an_effect_is_counted_and_its_absence_is_not(kind):
     """The same mutation counts among peers that send, and counts nothing among silent ones, unless they lose memory."""
     base, via, mutations = WITH_EFFECT.get(kind) or drawn(kind)

@@ -143,13 +143,16 @@ def _around_action(
     last_ns = 0
     for fault, start in begun.items():
         is_near = first_ns <= aimed[start].at_ns <= aimed[action].at_ns + _AIMED_WITHIN_NS
-        if is_near and not _is_noise(start, scenario):
+        parts = [entries[index] for index in fault]
+        # The delay of an end is known only if it counts from the same event.
+        has_one_trigger = len({passes.timing_of(part).trigger for part in parts}) == 1
+        if is_near and has_one_trigger and not _is_noise(start, scenario):
             offset_ns = aimed[start].at_ns - start.after.delay_ns - triggered_ns - shift_ns
             last_ns = max(last_ns, lead_ns + start.after.delay_ns + offset_ns)
             kept += [
-                replace(entry, after=replace(trigger, delay_ns=entry.after.delay_ns + offset_ns))
-                for entry in [entries[index] for index in fault]
-                if isinstance(entry, Triggered) and passes.timing_of(entry).trigger == passes.timing_of(start).trigger
+                replace(part, after=replace(trigger, delay_ns=part.after.delay_ns + offset_ns))
+                for part in parts
+                if isinstance(part, Triggered)
             ]
     return _with_only(scenario, kept, aimed[action].at_ns, last_ns, landmarks)
 

@@ -42,7 +42,7 @@ def without_each(*injected: Mutation | Triggered) -> list[tuple[Mutation | Trigg
 def test_every_fault_that_lasts_is_here() -> None:
     """Those that end a process are ended like a kill."""
     lasting = set(kinds_in(LastingFault))
-    assert lasting == {*ENDED, "worker_exit", "process_exit", "process_signal"}
+    assert lasting == {*ENDED, "worker_exit", "process_exit", "process_signal", "upgrade"}
 
 
 @pytest.mark.parametrize("kind", ENDED)

@@ -26,6 +26,11 @@ def at(ms, mutation):
     return Triggered(after=After(event="FaultsBegan", delay_ns=ms * MS), mutation=mutation)
 
 
+def after(event, nth, ms, mutation):
+    site = Site(service="db", type="reply", other="test", summary=event)
+    return Triggered(after=After(event="ProgramInteraction", site=site, nth=nth, delay_ns=ms * MS), mutation=mutation)
+
+
 def long_plan(pace=WorkloadPace(work_ns=30 * S)):  # noqa: B008  # it is frozen
     slow_disk = sim.fault.SlowDisk(at_ns=0, peer="db-2", delay_ns=50 * MS, duration_ns=30 * S)
     pauses = [at(second * 1_000, PeerPause(at_ns=0, peer="db-1", duration_ns=S)) for second in (3, 6, 9)]
@@ -58,12 +63,6 @@ def test_the_last_faults_move_by_whole_rounds_and_hit_the_first_leader():
 
 
 def test_an_action_moves_to_each_early_round_with_the_crash_that_follows_it():
-    def after(event, nth, ms, mutation):
-        site = Site(service="db", type="reply", other="test", summary=event)
-        return Triggered(
-            after=After(event="ProgramInteraction", site=site, nth=nth, delay_ns=ms * MS), mutation=mutation
-        )
-
     scenario, aimed = long_plan(WorkloadPace(work_ns=30 * S, round_ns=S))
     action = after("PUT", 52, 100, sim.fault.OperatorAction(at_ns=0, peer="db-3", name="compact"))
     crash = after("COMPACT", 9, 30, sim.fault.ProcessExit(at_ns=0, peer="db-3"))
@@ -79,10 +78,21 @@ def test_an_action_moves_to_each_early_round_with_the_crash_that_follows_it():
     assert (len(candidates), pace_of(candidates[0]).work_ns) == (12, 2 * S)
 
 
-def test_each_moved_cut_keeps_its_heal():
-    for moved in with_simpler_start(*long_plan(), LANDMARKS):
-        cuts = [fault for fault in faults_with_ends(moved) if isinstance(moved.triggered[fault[0]].mutation, Partition)]
-        assert all(len(fault) == 2 for fault in cuts)
+@pytest.mark.parametrize("end_event", ["COMPACT", "GET"])
+def test_each_moved_fault_keeps_its_end(end_event):
+    scenario, aimed = long_plan()
+    action = after("PUT", 52, 100, sim.fault.OperatorAction(at_ns=0, peer="db-3", name="compact"))
+    crash = after("COMPACT", 9, 30, sim.fault.ProcessExit(at_ns=0, peer="db-3"))
+    start = after(end_event, 9, 530, sim.fault.PeerResurrect(at_ns=0, peer="db-3"))
+    aimed |= {entry: replace(entry.mutation, at_ns=ms * MS) for entry, ms in ((action, 28_100), (crash, 28_150))}
+    scenario = replace(scenario, triggered=(*scenario.triggered, action, crash, start))
+    kinds = set()
+    for moved in with_simpler_start(scenario, aimed, LANDMARKS):
+        for first, *ends in faults_with_ends(moved):
+            fault = moved.triggered[first].mutation
+            kinds.add(fault.kind)
+            assert bool(ends) == isinstance(fault, Partition | sim.fault.ProcessExit)
+    assert kinds >= {"partition", "process_exit"}
 
 
 def test_an_old_start_goes_first():

@@ -70,6 +70,7 @@ def test_a_search_finds_a_crash_in_an_action_and_names_the_setting_that_it_needs
 def test_a_pass_says_what_it_has_reached():
     result, failure = search_of(cases.searches_correct, examples=30)
     assert failure is None
+    assert result.hits.by_kind["operator_action"] > 1
     actions, settings, rules = result.fault_list.reach.lines()
     assert re.fullmatch(r"Actions that took effect: compact \d+, take_over \d+\.", actions)
     assert re.fullmatch(r"Drawn settings \(examples\): BATCH=1 \(\d+\), COLOUR=red \(\d+\)\.", settings)
