@@ -15,12 +15,13 @@ import msgspec
 from simharness.processes.guest.stall_gate import STALL_GATE
 from simharness.processes.guest.stall_points import visited_lines
 from simharness.processes.guest.unmocked import protect_logger, protect_modules
+from simharness.processes.shared.program_events import untagged
 from simharness.processes.shared.service_events import (
     LINES_VISITED,
     TEST_RETURNED,
 )
 from simharness.services.request_envelope import RequestEnvelope, WorldRequest
-from simharness.services.shared.world_requests import REQUEST, GetMore
+from simharness.services.shared.world_requests import REQUEST, GetEvents, GetMore
 
 _log: Final = logging.getLogger(__name__)
 _log.addHandler(logging.NullHandler())
@@ -58,3 +59,8 @@ def call(request: WorldRequest, reply_type: Any = Any) -> Any:
             has_more = bool(datagram[0])
             reply += datagram[1:]
     return msgspec.convert(json.loads(reply), reply_type)
+
+
+def fetch_events(kind: str) -> list[dict[str, Any]]:
+    """Return the events of one kind that any peer has recorded so far."""
+    return untagged(call(GetEvents(kind)))  # type: ignore[no-any-return]  # a list stays a list

@@ -228,10 +228,10 @@ def main() -> None:
     if result is not None:
         raise TypeError(f"{function_name} returns {result!r}, which nothing checks; write `assert ...`")
     world._check_blocks()  # noqa: SLF001  # as above
-    world._check_shutdowns()  # noqa: SLF001  # as above
+    world._manual_faults.check_shutdowns()  # noqa: SLF001  # as above
     # Python first waits for the threads of the test, which may still fail.
     atexit.register(_report_return, checker_results)
-    atexit.register(world._wait_for_replacements)  # noqa: SLF001  # the last handler runs first
+    atexit.register(world._recovery.wait_for_replacements)  # noqa: SLF001  # the last handler runs first
 
 
 if __name__ == "__main__":

@@ -5,8 +5,8 @@ other peers directly, so it sends requests to the orchestrator with `call`. A `w
 injects nothing itself: it records when it begins and ends, and the search places faults in between.
 
 `runner.py` creates one `World` per run. It calls `_start_all`, the user's `prepare`, `_begin_test`
-and the test function, then `_check_forbidden_kinds`, `_check_blocks`, `_check_shutdowns` and `_wait_for_replacements`.
-These methods have underscores only to keep them out of the public API.
+and the test function, then `_check_forbidden_kinds`, `_check_blocks`, and methods of `_manual_faults` and `_recovery`.
+These names have underscores only to keep them out of the public API.
 """
 
 import sys
@@ -34,14 +34,16 @@ from simharness.processes.shared.service_events import (
     TEST_PEER,
 )
 from simharness.services.consistency.script import IsCutOff
-from simharness.services.guest.attempts import Attempts, NoResults, gather_all, growing_pauses, is_pending
+from simharness.services.guest.attempts import Attempts, NoResults, gather_all, is_pending
 from simharness.services.guest.custom_faults import CustomFaults
 from simharness.services.guest.failed_attempts import is_permanent, record_poll, record_retry
 from simharness.services.guest.fault_block import BlockState, FaultBlock, read_fault_options
 from simharness.services.guest.injected_faults import faults_on_replicas, refuse
 from simharness.services.guest.leader_watch import LeaderWatch
-from simharness.services.guest.peer_channel import call, record
-from simharness.services.guest.readiness import OUTPUT_LINES_IN_ERROR, Readiness, ServiceNotReadyError, extra_seconds
+from simharness.services.guest.manual_faults import ManualFaults
+from simharness.services.guest.peer_channel import call, fetch_events, record
+from simharness.services.guest.readiness import OUTPUT_LINES_IN_ERROR, Readiness, extra_seconds
+from simharness.services.guest.recovery import Recovery
 from simharness.services.guest.rejections import raise_first, refusing_mistakes, rejection_of
 from simharness.services.guest.workloads.availability import Availability
 from simharness.services.guest.workloads.client_class import WHERE
@@ -53,17 +55,12 @@ from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import (
     DEFAULT_FAULTS,
     ExampleInputs,
-    GetEvents,
     GetFaultTimeLeft,
     GetOutput,
-    HasDeadWorkers,
     Inject,
     Injection,
-    StartsPeer,
-    StopsPeer,
 )
 from simharness.services.system.definitions import Service, ServiceSystem, as_tuple
-from simharness.simulator.disk.corruption import FILE_CORRUPTED
 from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.network import Cut, Heal, Partition
 from simharness.simulator.scenario.faults.peers import (
@@ -71,7 +68,6 @@ from simharness.simulator.scenario.faults.peers import (
     PeerPause,
     PeerResurrect,
     ProcessExit,
-    ProcessSignal,
     Restart,
     kills_child,
 )
@@ -90,8 +86,6 @@ _TEST_PEER_FAULTS: Final = (Stall.kind, PeerPause.kind)
 """The fault kinds that may hit the test peer. Other kinds would end the test function or need a link."""
 _RETRY_SECONDS: Final = 90
 """Long enough to outlast a block's short faults and the TCP retransmissions that follow."""
-_REPLACEMENT_SECONDS: Final = 30
-"""After the test function, a supervisor has this long to replace a thread or task that has died."""
 _LAST_CALL_SECONDS: Final = 2
 """The last call of `eventually` begins at its deadline, so it gets this long to return."""
 _LAZY_ITERATORS: Final = (GeneratorType, AsyncGeneratorType, map, filter)
@@ -103,10 +97,6 @@ _ONE_WORKLOAD_ERROR: Final = (
     "call it once, in the test function and outside `world.faults`. "
     "To choose the faults, pass `faults=world.faults(...)`"
 )
-
-
-def _fetch_events(kind: str) -> list[dict[str, Any]]:
-    return untagged(call(GetEvents(kind)))  # type: ignore[no-any-return]  # a list stays a list
 
 
 def _is_valid_argument(word: object) -> bool:
@@ -146,16 +136,13 @@ class World:
         self._inputs: ExampleInputs | None = None
         """None during startup and `prepare`, when blocks are not allowed."""
         self._readiness = Readiness(system)
-        self._killed_peers: list[str] = []
-        """The peers that the test has taken down, and that stay off until it starts them."""
-        self._signalled_peers: list[str] = []
-        """The peers that the test has sent SIGTERM without a grace period, so they must exit by themselves."""
-        self._is_partitioned = False
         self._blocks: list[FaultBlock] = []
         """At most one block is open, and never during a manual partition. A test has either these
         blocks or a consistency block."""
         self._consistency_block: ConsistencyBlock | None = None
         self._custom_faults = CustomFaults(self)
+        self._manual_faults = ManualFaults(system, self._readiness)
+        self._recovery = Recovery(system, self._readiness, self._manual_faults, self._custom_faults)
         self._has_workload = False
         self._verdicts: list[BaseException] = []
         """The errors with which a workload or a block has ended. They end the test even if it catches them."""
@@ -510,7 +497,7 @@ class World:
             options,
             observe,
             begin,
-            wait_for_recovery=self._wait_for_recovery,
+            wait_for_recovery=self._recovery.all_errors,
             check_claims=self._check_forbidden_kinds,
         )
         return self._consistency_block
@@ -537,49 +524,16 @@ class World:
             if isinstance(mutation, Cut) and self._has_open_block:
                 refuse(mutation, "", _OVERLAP_ERROR)
             if isinstance(mutation, PeerKill | ProcessExit | Restart | DiskCorruption) and not kills_child(mutation):
-                self._protect_shutdowns(mutation)
+                self._manual_faults.protect_shutdowns(mutation, is_in_block=self._has_open_block)
             injection: Injection = call(Inject(table), Injection)
             for field, rule in injection.mistakes:
                 refuse(mutation, field, rule)
-            self._follow(mutation)
+            self._manual_faults.follow(mutation)
             if isinstance(mutation, ServiceFault):
                 self._custom_faults.apply(table | {"at_ns": injection.at_ns})
 
     def _kind_of(self, cls: type[Mutation]) -> str:
         return self._custom_faults.kind_of(cls) if issubclass(cls, ServiceFault) else cls.kind
-
-    def _protect_shutdowns(self, kill: Mutation) -> None:
-        """Keep a fault from killing a process that must exit by itself, since that would hide a hung shutdown."""
-        for peer in kill.peers_hit():
-            may_get_random_signal = self._has_open_block and peer not in (*self._killed_peers, TEST_PEER)
-            if may_get_random_signal and self._system.by_peer[peer].stop_grace_seconds is None:
-                self._readiness.wait_for_shutdown(peer)
-            elif not may_get_random_signal and peer in self._signalled_peers and self._readiness.is_stopping(peer):
-                # Do not wait, because the test may mean to interrupt this shutdown.
-                advice = "wait for its exit, or give the signal a `grace_ns`"
-                refuse(kill, "", f"{peer} has not exited since the test sent SIGTERM; {advice}")
-
-    def _check_shutdowns(self) -> None:
-        """Raise if a shutdown that the test has begun hangs. A block waits for the shutdowns that the search begins."""
-        for peer in self._signalled_peers:
-            self._readiness.wait_for_shutdown(peer)
-
-    def _follow(self, mutation: Mutation) -> None:
-        """Keep track of the peers and the cuts that the test must repair itself."""
-        is_crash = isinstance(mutation, ProcessExit) and not kills_child(mutation)
-        peers = mutation.peers_hit()
-        if isinstance(mutation, ProcessSignal):
-            self._signalled_peers = [peer for peer in self._signalled_peers if peer != mutation.peer]
-            if mutation.grace_ns is None:
-                self._signalled_peers.append(mutation.peer)
-        if isinstance(mutation, StopsPeer) or (is_crash and self._system.by_peer[peers[0]].restart == "no"):
-            self._killed_peers += peers
-        elif isinstance(mutation, StartsPeer):
-            self._killed_peers = [peer for peer in self._killed_peers if peer not in peers]
-        elif isinstance(mutation, Cut):
-            self._is_partitioned = True
-        elif isinstance(mutation, Heal):
-            self._is_partitioned = False
 
     def kill(self, name: str) -> None:
         """Power off a service's machines, keeping their files.
@@ -604,7 +558,7 @@ class World:
             >>> world.start("api")
         """
         self.inject(PeerResurrect(peer=name))
-        self._wait_until_ready(self._system.peers(name))
+        self._recovery.wait_until_ready(self._system.peers(name))
 
     def restart(self, name: str, down_seconds: float = 0.1) -> None:
         """Kill a service, start it after `down_seconds`, and wait until it is ready.
@@ -675,7 +629,7 @@ class World:
         if kind not in self._read_kinds:
             self._read_kinds.append(kind)
             record(EVENTS_READ, of=kind)
-        return _fetch_events(kind)
+        return fetch_events(kind)
 
     def never(self, kind: str) -> None:
         """Assert that this event kind never occurs, from service startup until the test function returns.
@@ -710,7 +664,7 @@ class World:
 
     def _check_forbidden_kinds(self) -> None:
         for kind, claimed_at in self._forbidden_kinds.items():
-            if events := _fetch_events(kind):
+            if events := fetch_events(kind):
                 raise AssertionError(f"{kind} must never occur, but it did: {events[0]}").with_traceback(claimed_at)
 
     @contextmanager
@@ -739,46 +693,9 @@ class World:
             )
 
     def _wait_for_services(self) -> None:
-        """Wait until the faults are over and all services are ready again. One with a corrupted file may stay down."""
-        self._wait_for_end_of_faults()
-        for peer in self._system.by_peer:
-            try:
-                self._wait_until_ready([peer])
-            except ServiceNotReadyError as error:
-                if not any(event["peer"] in self._needed_peers(peer) for event in _fetch_events(FILE_CORRUPTED)):
-                    self._verdicts.append(error)
-                    raise
-
-    def _needed_peers(self, peer: str) -> list[str]:
-        """Return a peer, and those that it needs through `after`, directly or indirectly."""
-        dependencies = self._peers(self._system.by_peer[peer].after)
-        return [peer, *[needed for dependency in dependencies for needed in self._needed_peers(dependency)]]
-
-    def _wait_for_end_of_faults(self) -> None:
-        sleep(call(GetFaultTimeLeft(), int) / NS_PER_S + 0.001)
-        self._custom_faults.wait()
-
-    def _wait_for_recovery(self) -> dict[str, Exception]:
-        """Wait for every service, even after one has failed. Return the errors of those that are not ready, by name."""
-        self._wait_for_end_of_faults()
-        errors: dict[str, Exception] = {}
-        for name in self._system.services:
-            try:
-                self._wait_until_ready(self._system.peers(name))
-            except ServiceNotReadyError as error:
-                errors[name] = error
-        if not errors:
-            self._wait_for_replacements()
-        return errors
-
-    def _wait_for_replacements(self) -> None:
-        """Give the services time to replace long-lived threads or tasks that an outage has killed."""
-        if not self._system.services:
-            return
-        for pause in growing_pauses(_REPLACEMENT_SECONDS, extra_seconds):
-            if not call(HasDeadWorkers(), bool):
-                break
-            sleep(pause)
+        if error := self._recovery.first_error():
+            self._verdicts.append(error)
+            raise error
 
     def _open_block(
         self, kinds: Sequence[str], peers: Sequence[str], outage_ns: int = MAX_SHORT_NS, **fields: object
@@ -788,10 +705,10 @@ class World:
         `fields` are the optional fields of `FaultsBegan`. With `statements`, faults can also strike at
         the services' SQLite statements.
         """
-        if self._has_open_block or self._is_partitioned:
+        if self._has_open_block or self._manual_faults.is_partitioned:
             raise ArgumentError("world.faults", _OVERLAP_ERROR)
         # A fault would have no effect on a service that the test has killed.
-        service_peers = [peer for peer in peers if peer not in (*self._killed_peers, TEST_PEER)]
+        service_peers = [peer for peer in peers if peer not in (*self._manual_faults.killed_peers, TEST_PEER)]
         is_alone = list(peers) == [TEST_PEER]
         if is_alone:
             test_peer_kinds = [kind for kind in kinds if kind in _TEST_PEER_FAULTS]
@@ -829,9 +746,6 @@ class World:
 
     def _start_all(self) -> None:
         self._readiness.start_all()
-
-    def _wait_until_ready(self, peers: Iterable[str]) -> None:
-        self._readiness.wait_for([peer for peer in peers if peer not in self._killed_peers])
 
 
 def _operator_of(service: Service | None) -> type | None:

@@ -17,10 +17,9 @@ import msgspec
 from msgspec.structs import replace
 
 from simharness.processes.guest.unmocked import sleep
-from simharness.processes.shared.program_events import untagged
 from simharness.processes.shared.service_events import MEMBERS_AGREE
 from simharness.services.guest.attempts import growing_pauses
-from simharness.services.guest.peer_channel import call, record
+from simharness.services.guest.peer_channel import call, fetch_events, record
 from simharness.services.guest.readiness import ServiceNotReadyError
 from simharness.services.guest.workloads.client_class import IS_LEADER, STATUS, ClientClass
 from simharness.services.guest.workloads.connection import Connection, NoResultError
@@ -35,7 +34,7 @@ from simharness.services.guest.workloads.verdicts import (
     fail,
     is_violation,
 )
-from simharness.services.shared.world_requests import GetEvents, GetUptime, Uptime
+from simharness.services.shared.world_requests import GetUptime, Uptime
 from simharness.simulator.checks.histories.operations import Operation
 from simharness.simulator.disk.corruption import FILE_CORRUPTED
 from simharness.simulator.hosts.external import STATUS_EVENT
@@ -296,5 +295,5 @@ def _may_fall(field: str, earlier: Operation, later: Operation) -> bool:
     elapsed_ns = time.monotonic_ns() - earlier.start
     if uptime.of_disk_ns <= elapsed_ns:
         return True
-    is_corrupted = any(event["peer"] == later.member for event in untagged(call(GetEvents(FILE_CORRUPTED))))
+    is_corrupted = any(event["peer"] == later.member for event in fetch_events(FILE_CORRUPTED))
     return uptime.of_process_ns <= elapsed_ns and (field == "index" or is_corrupted)

@@ -27,12 +27,11 @@ from typing import Any, Final, NoReturn
 
 from simharness.processes.guest.unmocked import sleep
 from simharness.processes.shared.frames import CodeOrigin, failing_line, lines_of
-from simharness.processes.shared.program_events import untagged
 from simharness.processes.shared.service_events import RULES_JUDGED
 from simharness.services.guest.attempts import growing_pauses
 from simharness.services.guest.fault_block import FaultBlock
 from simharness.services.guest.peer_channel import call as call_orchestrator
-from simharness.services.guest.peer_channel import record
+from simharness.services.guest.peer_channel import fetch_events, record
 from simharness.services.guest.readiness import ServiceNotReadyError
 from simharness.services.guest.rejections import NothingToJudge, raise_first, rejection_of
 from simharness.services.guest.workloads.actions import Actions
@@ -57,7 +56,6 @@ from simharness.services.shared.world_requests import (
     AwaitEndOfWork,
     ExampleInputs,
     FaultPeriod,
-    GetEvents,
     GetFaultPeriods,
 )
 from simharness.simulator.checks.histories.judgement import Judgement
@@ -361,7 +359,7 @@ class WorkloadRun:
 
         Such a member may refuse to work. The others must still have all data.
         """
-        corrupted = [event["peer"] for event in untagged(call_orchestrator(GetEvents(FILE_CORRUPTED)))]
+        corrupted = [event["peer"] for event in fetch_events(FILE_CORRUPTED)]
         refusing = [client.member for client in silent if client.member in corrupted]
         members = [member for member in self._settings.members if member not in refusing]
         if not members:  # rejecting the example would hide a violation in its history
