@@ -12,7 +12,7 @@ SYSTEM = sim.system(nomad=servers(), prepare=register_job)
 @contextmanager
 def leader_restarts(world):
     yield
-    world.restart(next(member for member in SYSTEM.peers("nomad") if Launches(member).is_leader()))
+    world.restart(next(member for member in SYSTEM.peers("nomad") if Launches(member).status().is_leader))
     time.sleep(10)
 
 

@@ -10,7 +10,7 @@ import simharness as sim
 @contextmanager
 def leave_only_a_lagging_standby(world):
     time.sleep(10)  # both standbys become voters
-    lagging, current, primary = sorted(SYSTEM.peers("pg"), key=lambda member: Client(member).is_leader())
+    lagging, current, primary = sorted(SYSTEM.peers("pg"), key=lambda member: Client(member).status().is_leader)
     world.partition(primary, [lagging])
     yield
     world.inject(sim.fault.ProcessSignal(peer=current))

@@ -12,7 +12,7 @@ def stop_primary(world):
     primary = next(member["name"] for member in status("pg-1", "cluster")["members"] if member["role"] == "leader")
     others = {"pg-1", "pg-2", "pg-3"} - {primary}
     world.kill(primary)
-    world.eventually(lambda: any(Client(member).is_leader() for member in sorted(others)), seconds=60)
+    world.eventually(lambda: any(Client(member).status().is_leader for member in sorted(others)), seconds=60)
     world.start(primary)
 
 
