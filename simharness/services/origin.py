@@ -11,7 +11,7 @@ from simharness.search.shrink.origin import Candidate, Choices, Provenance
 from simharness.services.drawn_settings import DrawnSettings, Selection
 from simharness.services.faults.long_faults import timeout_ns
 from simharness.services.faults.simpler_sites import with_earliest_faults
-from simharness.services.shared.service_table import table_of, with_pace
+from simharness.services.shared.service_table import table_of, with_pace, with_seed
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario.triggers import Triggered
@@ -33,6 +33,11 @@ class ServiceOrigin(DrawnOrigin):
         if self.settings is not None:
             base = self.settings.apply(base, self.selection)
         return super()._on_base(scenario, with_pace(base, table_of(scenario).workload), rule_faults)
+
+    def completed(self, scenario: Scenario, draws: Draws | None = None) -> Iterator[Candidate]:
+        """Also adopt the example's seed, which the passes for workloads vary."""
+        origin = replace(self, base=with_seed(self.base, table_of(scenario).seed))
+        return DrawnOrigin.completed(origin, scenario, draws)
 
     def for_simpler_values(self, candidate: Candidate) -> Iterator[Candidate]:
         """Yield the candidate, and a variant whose faults hit the first matching request."""

@@ -57,8 +57,8 @@ def resampled(best: Candidate) -> Iterator[Candidate]:
 def with_last_steps_at_random_times(best: Candidate, steps: Sequence[PlanStep]) -> Iterator[Candidate]:
     """Yield the last steps of the plan alone, at random times.
 
-    A failure often depends on what the workload is doing when a fault strikes. Unlike another seed,
-    another time works with a shared start too, whose seeds do not depend on the choices.
+    A failure often depends on what the workload is doing when a fault strikes. Unlike other choices,
+    another time works with a shared start too, whose seeds do not depend on them.
     """
     scenario, origin = best
     random = Stream(b"shrink plan")

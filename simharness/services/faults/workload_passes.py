@@ -3,11 +3,11 @@
 A run of real servers takes many seconds, so an example must get short early. Removing its last faults is
 easy, because the earlier run stays as it was. Removing its first faults changes everything after them: another
 member leads, and other operations are in flight. `with_last_faults_moved` makes up for that as far as it can, and
-tries its luck several times. `with_one_action_moved` does the same for an action and the faults that were aimed at it.
+tries its luck with several seeds. `with_one_action_moved` does the same for an action and the faults that were aimed at it.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import chain
+from itertools import chain, cycle
 from typing import Final
 
 from msgspec.structs import replace
@@ -19,7 +19,7 @@ from simharness.search.shrink.passes import FaultIndices
 from simharness.search.shrink.plan_steps import steps_of
 from simharness.search.shrink.size import SMALL_RESULT
 from simharness.services.shared.operator_faults import OperatorAction
-from simharness.services.shared.service_table import WorkloadPace, pace_of, round_ns_for, table_of, with_pace
+from simharness.services.shared.service_table import WorkloadPace, pace_of, round_ns_for, table_of, with_pace, with_seed
 from simharness.simulator.checks.histories.operations import EVENT
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.hosts.external import STATUS_EVENT, WORKLOAD_FAILED
@@ -37,8 +37,9 @@ _LAST_STEP_COUNTS: Final = (2, 4, 1, 8)
 _MAX_LEAD_ROUNDS: Final = 6
 """The moved faults come after at most this many rounds without faults."""
 _MAX_RANDOM_TRIES: Final = 24
-_LAST_ACTIONS: Final = 3
-_TRIES_PER_ACTION: Final = 12
+_ACTION_TURNS: Final = (0, 0, 1, 0, 0, 2, 0)
+"""Which action each try takes, counted from the last."""
+_ACTION_ROUNDS: Final = (1, 2, 3, 2, 4, 6)
 _AIMED_WITHIN_NS: Final = NS_PER_S
 """A fault that begins this soon after an action moves with it."""
 _BACKGROUND_TAIL_NS: Final = 2 * NS_PER_S
@@ -88,16 +89,16 @@ def with_simpler_start(scenario: Scenario, aimed: _Aimed, landmarks: Landmarks) 
 
 
 def with_one_action_moved(scenario: Scenario, aimed: _Aimed, landmarks: Landmarks) -> Iterator[Scenario]:
-    """Yield each of the last actions alone with the faults around it, in the first round, the second, and so on.
+    """Yield one of the last actions alone with the faults around it, in an early round and with another seed.
 
     Such a failure depends on the delays between them, which stay, and on the latest operations, which vary.
     """
     begun = _begun_faults(scenario, aimed)
     actions = [entry for entry in begun.values() if isinstance(entry.mutation, OperatorAction)]
     actions.sort(key=lambda entry: -aimed[entry].at_ns)
-    for number in range(1, _TRIES_PER_ACTION + 1):
-        for action in actions[:_LAST_ACTIONS]:
-            yield _around_action(scenario, action, number, begun, aimed, landmarks)
+    for seed, turn, number in zip(range(_MAX_RANDOM_TRIES), cycle(_ACTION_TURNS), cycle(_ACTION_ROUNDS)):
+        if turn < len(actions):
+            yield with_seed(_around_action(scenario, actions[turn], number, begun, aimed, landmarks), seed)
 
 
 def _begun_faults(scenario: Scenario, aimed: _Aimed) -> dict[FaultIndices, Triggered]:
@@ -174,9 +175,9 @@ def with_last_faults_moved(scenario: Scenario, aimed: _Aimed, landmarks: Landmar
         if count < len(steps):
             yield moved(background, [*chain(*steps[-count:])], lead_rounds=2)
     random = Stream(b"shrink workload")
-    for _ in range(_MAX_RANDOM_TRIES):
+    for seed in range(_MAX_RANDOM_TRIES):
         faults = _last_with_some_before(steps, random)
-        yield moved(_half_of(background, random), faults, 1 + random.below(_MAX_LEAD_ROUNDS))
+        yield with_seed(moved(_half_of(background, random), faults, 1 + random.below(_MAX_LEAD_ROUNDS)), seed)
 
 
 def _half_of(faults: Iterable[FaultIndices], random: Stream) -> list[FaultIndices]:

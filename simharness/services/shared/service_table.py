@@ -226,6 +226,11 @@ def with_pace(scenario: Scenario, pace: WorkloadPace | None) -> Scenario:
     return msgspec.structs.replace(scenario, test=msgspec.structs.replace(table_of(scenario), workload=pace))
 
 
+def with_seed(scenario: Scenario, seed: int) -> Scenario:
+    """Return a service test's scenario with another seed for the part of the run after the start."""
+    return msgspec.structs.replace(scenario, test=msgspec.structs.replace(table_of(scenario), seed=seed))
+
+
 def trial_of(scenario: Scenario) -> ConsistencyTrial | None:
     """Return the trial that a scenario runs, or None if it is no consistency check. It needs no table `[test]`."""
     return None if scenario.test is None else table_of(scenario).consistency

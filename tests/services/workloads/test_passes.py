@@ -62,7 +62,7 @@ def test_the_last_faults_move_by_whole_rounds_and_hit_the_first_leader():
     assert pace_of(moved).work_ns == 3 * S
 
 
-def test_an_action_moves_to_each_early_round_with_the_crash_that_follows_it():
+def test_an_action_moves_to_early_rounds_with_the_crash_that_follows_it():
     scenario, aimed = long_plan(WorkloadPace(work_ns=30 * S, round_ns=S))
     action = after("PUT", 52, 100, sim.fault.OperatorAction(at_ns=0, peer="db-3", name="compact"))
     crash = after("COMPACT", 9, 30, sim.fault.ProcessExit(at_ns=0, peer="db-3"))
@@ -70,12 +70,14 @@ def test_an_action_moves_to_each_early_round_with_the_crash_that_follows_it():
     aimed |= {entry: replace(entry.mutation, at_ns=ms * MS) for entry, ms in ((action, 28_100), (crash, 28_150))}
     scenario = replace(scenario, triggered=(*scenario.triggered, action, crash, start))
     candidates = list(with_one_action_moved(scenario, aimed, LANDMARKS))
-    for number, moved in enumerate(candidates, 1):
-        nth = 2 * number  # two in each round
+    assert {moved.triggered[0].after.nth for moved in candidates} == {2, 4, 6, 8, 12}  # two in each round
+    assert len({moved.test.seed for moved in candidates}) == len(candidates) > 12
+    for moved in candidates:
+        nth = moved.triggered[0].after.nth
         assert [(entry.after.site, entry.after.nth) for entry in moved.triggered] == [(action.after.site, nth)] * 3
         assert [entry.after.delay_ns // MS for entry in moved.triggered] == [100, 150, 650]
         assert {entry.mutation.peer for entry in moved.triggered} == {"db-1"}
-    assert (len(candidates), pace_of(candidates[0]).work_ns) == (12, 2 * S)
+    assert pace_of(candidates[0]).work_ns == 2 * S
 
 
 @pytest.mark.parametrize("end_event", ["COMPACT", "GET"])
