@@ -39,7 +39,9 @@ _MAX_LEAD_ROUNDS: Final = 6
 _MAX_RANDOM_TRIES: Final = 24
 _ACTION_TURNS: Final = (0, 0, 1, 0, 0, 2, 0)
 """Which action each try takes, counted from the last."""
-_ACTION_ROUNDS: Final = (1, 2, 3, 2, 4, 6)
+_ACTION_ROUNDS: Final = (1, 2, 1, 3, 1, 6)
+_STRETCH_PERCENTS: Final = (0, 50, 100, 0, 50)
+"""How much later the faults follow. Without the earlier actions, one may have more to do."""
 _AIMED_WITHIN_NS: Final = NS_PER_S
 """A fault that begins this soon after an action moves with it."""
 _BACKGROUND_TAIL_NS: Final = 2 * NS_PER_S
@@ -91,14 +93,14 @@ def with_simpler_start(scenario: Scenario, aimed: _Aimed, landmarks: Landmarks) 
 def with_one_action_moved(scenario: Scenario, aimed: _Aimed, landmarks: Landmarks) -> Iterator[Scenario]:
     """Yield one of the last actions alone with the faults around it, in an early round and with another seed.
 
-    Such a failure depends on the delays between them, which stay, and on the latest operations, which vary.
+    Such a failure depends on the delays between them, and on the latest operations.
     """
-    begun = _begun_faults(scenario, aimed)
-    actions = [entry for entry in begun.values() if isinstance(entry.mutation, OperatorAction)]
+    actions = [entry for entry in _begun_faults(scenario, aimed).values() if isinstance(entry.mutation, OperatorAction)]
     actions.sort(key=lambda entry: -aimed[entry].at_ns)
-    for seed, turn, number in zip(range(_MAX_RANDOM_TRIES), cycle(_ACTION_TURNS), cycle(_ACTION_ROUNDS)):
+    tries = zip(range(_MAX_RANDOM_TRIES), cycle(_ACTION_TURNS), cycle(_ACTION_ROUNDS), cycle(_STRETCH_PERCENTS))
+    for seed, turn, number, percent in tries:
         if turn < len(actions):
-            yield with_seed(_around_action(scenario, actions[turn], number, begun, aimed, landmarks), seed)
+            yield with_seed(_around_action(scenario, actions[turn], number, percent, aimed, landmarks), seed)
 
 
 def _begun_faults(scenario: Scenario, aimed: _Aimed) -> dict[FaultIndices, Triggered]:
@@ -116,46 +118,44 @@ def _round_ns(scenario: Scenario) -> int:
     return pace_of(scenario).round_ns or round_ns_for(0)
 
 
+def _faults_near(action: Triggered, percent: int, scenario: Scenario, aimed: _Aimed) -> list[tuple[Triggered, int]]:
+    """Return an action and the faults around it, with their ends. Each has its time after the action's trigger."""
+    entries = faults_of(scenario)
+    action_ns = aimed[action].at_ns
+    triggered_ns = action_ns - action.after.delay_ns
+    first_ns = action_ns if action.after.site is None else triggered_ns
+    near = []
+    for fault, start in _begun_faults(scenario, aimed).items():
+        start_ns = aimed[start].at_ns
+        parts = [entries[index] for index in fault]
+        # The time of an end is known only if it counts from the same event.
+        has_one_trigger = len({passes.timing_of(part).trigger for part in parts}) == 1
+        if first_ns <= start_ns <= action_ns + _AIMED_WITHIN_NS and has_one_trigger and not _is_noise(start, scenario):
+            offset_ns = start_ns - start.after.delay_ns - triggered_ns + max(0, start_ns - action_ns) * percent // 100
+            near += [(part, part.after.delay_ns + offset_ns) for part in parts if isinstance(part, Triggered)]
+    return near
+
+
 def _around_action(
-    scenario: Scenario,
-    action: Triggered,
-    number: int,
-    begun: Mapping[FaultIndices, Triggered],
-    aimed: _Aimed,
-    landmarks: Landmarks,
+    scenario: Scenario, action: Triggered, number: int, percent: int, aimed: _Aimed, landmarks: Landmarks
 ) -> Scenario:
     """Give the faults near an action its trigger, and move that to about the round `number`."""
-    entries = faults_of(scenario)
     trigger = action.after
-    triggered_ns = aimed[action].at_ns - trigger.delay_ns
     round_ns = _round_ns(scenario)
     if trigger.site is None:
         shift_ns = max(0, trigger.delay_ns // round_ns - number) * round_ns
-        first_ns = aimed[action].at_ns
         lead_ns = 0
     else:
-        elapsed_ns = max(1, triggered_ns - landmarks.began_ns)
+        elapsed_ns = max(1, aimed[action].at_ns - trigger.delay_ns - landmarks.began_ns)
         lead_ns = min(elapsed_ns, number * round_ns)
-        nth = max(1, trigger.nth * lead_ns // elapsed_ns)  # visits come at a steady rate
-        first_ns = triggered_ns
-        trigger = replace(trigger, nth=nth)
+        trigger = replace(trigger, nth=max(1, trigger.nth * lead_ns // elapsed_ns))  # visits come at a steady rate
         shift_ns = 0
-    kept = []
-    last_ns = 0
-    for fault, start in begun.items():
-        is_near = first_ns <= aimed[start].at_ns <= aimed[action].at_ns + _AIMED_WITHIN_NS
-        parts = [entries[index] for index in fault]
-        # The delay of an end is known only if it counts from the same event.
-        has_one_trigger = len({passes.timing_of(part).trigger for part in parts}) == 1
-        if is_near and has_one_trigger and not _is_noise(start, scenario):
-            offset_ns = aimed[start].at_ns - start.after.delay_ns - triggered_ns - shift_ns
-            last_ns = max(last_ns, lead_ns + start.after.delay_ns + offset_ns)
-            kept += [
-                replace(part, after=replace(trigger, delay_ns=part.after.delay_ns + offset_ns))
-                for part in parts
-                if isinstance(part, Triggered)
-            ]
-    return _with_only(scenario, kept, aimed[action].at_ns, last_ns, landmarks)
+    kept = [
+        replace(entry, after=replace(trigger, delay_ns=delay_ns - shift_ns))
+        for entry, delay_ns in _faults_near(action, percent, scenario, aimed)
+    ]
+    delays_ns = [entry.after.delay_ns for entry in kept if not entry.mutation.is_end(scenario)]
+    return _with_only(scenario, kept, aimed[action].at_ns, lead_ns + max(delays_ns, default=0), landmarks)
 
 
 def with_last_faults_moved(scenario: Scenario, aimed: _Aimed, landmarks: Landmarks) -> Iterator[Scenario]:

@@ -70,13 +70,14 @@ def test_an_action_moves_to_early_rounds_with_the_crash_that_follows_it():
     aimed |= {entry: replace(entry.mutation, at_ns=ms * MS) for entry, ms in ((action, 28_100), (crash, 28_150))}
     scenario = replace(scenario, triggered=(*scenario.triggered, action, crash, start))
     candidates = list(with_one_action_moved(scenario, aimed, LANDMARKS))
-    assert {moved.triggered[0].after.nth for moved in candidates} == {2, 4, 6, 8, 12}  # two in each round
+    assert {moved.triggered[0].after.nth for moved in candidates} == {2, 4, 6, 12}  # two in each round
     assert len({moved.test.seed for moved in candidates}) == len(candidates) > 12
     for moved in candidates:
         nth = moved.triggered[0].after.nth
         assert [(entry.after.site, entry.after.nth) for entry in moved.triggered] == [(action.after.site, nth)] * 3
-        assert [entry.after.delay_ns // MS for entry in moved.triggered] == [100, 150, 650]
         assert {entry.mutation.peer for entry in moved.triggered} == {"db-1"}
+    delays = [tuple(entry.after.delay_ns // MS for entry in moved.triggered) for moved in candidates]
+    assert list(dict.fromkeys(delays)) == [(100, 150, 650), (100, 175, 675), (100, 200, 700)]
     assert pace_of(candidates[0]).work_ns == 2 * S
 
 
