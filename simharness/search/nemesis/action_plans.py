@@ -5,6 +5,9 @@ hardly ever meets it. So these incidents put a crash, a pause or a cut 1 to 300 
 
 Amid the faults of an ordinary plan, most actions fail. An *action plan* therefore has no other faults, and each of its
 incidents waits until the system serves again.
+
+A sync takes no time, so no fault could come between two file changes of an action. Some action plans therefore make
+all disks slow, and have only crashes.
 """
 
 from collections.abc import Sequence
@@ -13,7 +16,22 @@ from typing import Final
 
 from simharness.search.draws._hypothesis import Draws
 from simharness.search.draws.numbers import seeds
-from simharness.search.nemesis.plans import Cue, Incident, Role, Step, Window, draw_at_least, draw_incident, draw_kinds
+from simharness.search.nemesis.plans import (
+    Cue,
+    Incident,
+    Plan,
+    Role,
+    Step,
+    Window,
+    draw_at_least,
+    draw_incident,
+    draw_kinds,
+    draw_power_limit,
+)
+from simharness.simulator.plugins.fault_classes import fault_class
+from simharness.simulator.scenario.faults.disks import DiskFault
+from simharness.simulator.scenario.faults.peers import ProcessExit, Restart
+from simharness.support.units import NS_PER_MS
 
 AIMED_DELAYS_MS: Final = (1, 3, 10, 20, 30, 50, 70, 100, 140, 200, 300)
 """Roughly a log scale. The shortest delays are rarer, because a request takes a few milliseconds to arrive."""
@@ -25,25 +43,40 @@ _ROLES_OF_STAGGERED_FAULTS: Final = (Role.FOLLOWER, Role.OTHER, Role.OTHER)
 _SERIES_LENGTH: Final = 6
 """How many incidents in a row have the same action. Some states arise only if an action is repeated."""
 _SERIES_PER_PLAN: Final = 8
+_CUES: Final = (Cue.ACTION_BEGUN, Cue.ACTION_DONE, Cue.ACTION_DONE, None)
+"""What the outage follows. With None, the action follows the outage."""
+_HAS_SLOW_DISKS: Final = (False, False, True)
+_SYNC_MS: Final = 50
 _LONE_GAP_MS: Final = 2_000
 _LONE_ACTIONS: Final = 12
 
 
-def draw_action_plan(draws: Draws, outage_kinds: Sequence[str], window: Window) -> list[Incident]:
+def draw_action_plan(draws: Draws, outage_kinds: Sequence[str], window: Window) -> Plan:
     """Draw incidents that each combine an action with an outage. The actions take turns, and the due one begins."""
+    crash_kinds = [kind for kind in outage_kinds if kind in (ProcessExit.kind, Restart.kind)]
+    wants_slow_disks = draws.pick(_HAS_SLOW_DISKS)
+    slow_disks = _draw_slow_disks(draws, window) if crash_kinds and wants_slow_disks else ()
     others = draws.shuffled([name for name in window.actions if name != window.due_action])
     incidents = []
     for name in islice(cycle([window.due_action, *others]), _SERIES_PER_PLAN):
         is_lasting = _is_lasting(name, window)
         for _ in range(1 if is_lasting else _SERIES_LENGTH):
-            kind = draw_kinds(draws, outage_kinds, window)[0]
+            kind = draw_kinds(draws, crash_kinds if slow_disks else outage_kinds, window)[0]
             action = _draw_action(draws, name, window)
-            if cue := draws.pick((Cue.ACTION_BEGUN, Cue.ACTION_DONE, Cue.ACTION_DONE, None)):
+            if cue := Cue.ACTION_BEGUN if slow_disks else draws.pick(_CUES):
                 first = Incident(100, Cue.WRITE, 0, (action._replace(delay_ms=draws.pick(_DELAYS_AFTER_WRITE_MS)),))
                 incidents += [first, Incident(100, cue, 0, _draw_aimed_faults(draws, kind, window))]
             else:
                 incidents.append(_draw_action_in_fault(draws, action, kind, window))
-    return incidents
+    power_limit = draw_power_limit(draws, window)
+    return Plan(slow_disks, 0, tuple(incidents), keeps_power_of_majority=power_limit, awaits_agreement=True)
+
+
+def _draw_slow_disks(draws: Draws, window: Window) -> tuple[Step, ...]:
+    duration_ms = min(window.work_ns // NS_PER_MS, window.max_duration_ms)
+    background_kinds = [kind for kind in window.allowed.kinds if fault_class(kind).is_background]
+    kinds = [kind for kind in background_kinds if issubclass(fault_class(kind), DiskFault)]
+    return tuple([Step(kind, Role.ALL, 0, duration_ms, draws(seeds()), max_delay_ms=_SYNC_MS) for kind in kinds])
 
 
 def draw_lone_actions(draws: Draws, window: Window) -> list[Incident]:

@@ -57,9 +57,7 @@ def draw_dense_plan(draws: Draws, window: Window) -> Plan:
         return Plan(outage, start_ms=0, incidents=())
     outage_kinds = [kind for kind in window.fault_kinds if issubclass(fault_class(kind), OUTAGES)]
     if window.due_action and outage_kinds and window.allowed.events == ():
-        incidents = draw_action_plan(draws, outage_kinds, window)
-        power_limit = draw_power_limit(draws, window)
-        return Plan((), 0, tuple(incidents), keeps_power_of_majority=power_limit, awaits_agreement=True)
+        return draw_action_plan(draws, outage_kinds, window)
     main_kinds = [kind for kind in window.fault_kinds if not is_noise(kind)] or window.fault_kinds
     noise_kinds = [kind for kind in window.due_kinds if kind not in main_kinds]
     incidents = _draw_main_series(draws, main_kinds, window) if main_kinds else []

@@ -95,7 +95,10 @@ def with_one_action_moved(scenario: Scenario, aimed: _Aimed, landmarks: Landmark
 
     Such a failure depends on the delays between them, and on the latest operations.
     """
-    actions = [entry for entry in _begun_faults(scenario, aimed).values() if isinstance(entry.mutation, OperatorAction)]
+    faults = [entry for entry in _begun_faults(scenario, aimed).values() if not _is_background(entry)]
+    if len(faults) <= SMALL_RESULT:
+        return
+    actions = [entry for entry in faults if isinstance(entry.mutation, OperatorAction)]
     actions.sort(key=lambda entry: -aimed[entry].at_ns)
     tries = zip(range(_MAX_RANDOM_TRIES), cycle(_ACTION_TURNS), cycle(_ACTION_ROUNDS), cycle(_STRETCH_PERCENTS))
     for seed, turn, number, percent in tries:
@@ -139,7 +142,7 @@ def _faults_near(action: Triggered, percent: int, scenario: Scenario, aimed: _Ai
 def _around_action(
     scenario: Scenario, action: Triggered, number: int, percent: int, aimed: _Aimed, landmarks: Landmarks
 ) -> Scenario:
-    """Give the faults near an action its trigger, and move that to about the round `number`."""
+    """Give the faults near an action its trigger, and move that to about the round `number`. The background stays."""
     trigger = action.after
     round_ns = _round_ns(scenario)
     if trigger.site is None:
@@ -155,7 +158,10 @@ def _around_action(
         for entry, delay_ns in _faults_near(action, percent, scenario, aimed)
     ]
     delays_ns = [entry.after.delay_ns for entry in kept if not entry.mutation.is_end(scenario)]
-    return _with_only(scenario, kept, aimed[action].at_ns, lead_ns + max(delays_ns, default=0), landmarks)
+    background = [entry for entry in _begun_faults(scenario, aimed).values() if _is_background(entry)]
+    return _with_only(
+        scenario, [*background, *kept], aimed[action].at_ns, lead_ns + max(delays_ns, default=0), landmarks
+    )
 
 
 def with_last_faults_moved(scenario: Scenario, aimed: _Aimed, landmarks: Landmarks) -> Iterator[Scenario]:

@@ -105,6 +105,7 @@ never_catches_up = with_trouble(group("never catches up"))
 SETTINGS = {"BATCH": st.sampled_from([1000, 1, 1]), "COLOUR": st.sampled_from([None, "red", "red"])}
 searches_correct = searched(group(**SETTINGS))
 searches_compacts_in_place = searched(group("compacts in place", **SETTINGS))
+searches_syncs_in_place = searched(group("syncs in place"))
 searches_forgets_its_count = searched(group("forgets its count"))
 searches_forgets_its_term = searched(group("forgets its term"))
 searches_resets_its_index = searched(group("resets its index"))

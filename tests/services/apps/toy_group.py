@@ -70,6 +70,10 @@ class Member:
         if BUG == "compacts in place" and os.environ.get("BATCH") == "1":
             STATE.write_text(json.dumps([self.term, 0, 0]))
             time.sleep(0.15)
+        if BUG == "syncs in place":
+            with STATE.open("w") as file:
+                print(json.dumps([self.term, 0, 0]), file=file, flush=True)
+                os.fsync(file)  # takes no time, unless the disk is slow
 
     def status(self):
         leads = self.leader == self.name

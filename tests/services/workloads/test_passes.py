@@ -70,6 +70,8 @@ def test_an_action_moves_to_early_rounds_with_the_crash_that_follows_it():
     aimed |= {entry: replace(entry.mutation, at_ns=ms * MS) for entry, ms in ((action, 28_100), (crash, 28_150))}
     scenario = replace(scenario, triggered=(*scenario.triggered, action, crash, start))
     candidates = list(with_one_action_moved(scenario, aimed, LANDMARKS))
+    assert {moved.triggered[0].mutation.kind for moved in candidates} == {"slow_disk"}
+    candidates = [replace(moved, triggered=moved.triggered[1:]) for moved in candidates]
     assert {moved.triggered[0].after.nth for moved in candidates} == {2, 4, 6, 12}  # two in each round
     assert len({moved.test.seed for moved in candidates}) == len(candidates) > 12
     for moved in candidates:

@@ -57,6 +57,13 @@ def test_a_search_finds_each_bug(bug):
 
 
 @pytest.mark.nightly
+def test_a_search_finds_a_crash_between_two_file_changes_of_an_action():
+    _, failure = search_of(cases.searches_syncs_in_place, examples=60, examples_after_failure=0, shrink_seconds=0)
+    assert re.search("the revision of db-. falls", failure.headline)
+    assert {entry.mutation.kind for entry in failure.scenario.triggered} > {"slow_disk", "operator_action"}
+
+
+@pytest.mark.nightly
 def test_a_search_finds_a_crash_in_an_action_and_names_the_setting_that_it_needs():
     _, failure = search_of(cases.searches_compacts_in_place, examples=30, examples_after_failure=0)
     faults = [entry.mutation for entry in failure.scenario.triggered if not entry.mutation.is_end(failure.scenario)]
