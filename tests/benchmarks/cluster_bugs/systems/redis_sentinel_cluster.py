@@ -1,5 +1,7 @@
 """A Redis master with two replicas, three Sentinels, and a client that waits for the replicas."""
 
+import random
+
 import redis
 
 import simharness as sim
@@ -80,5 +82,17 @@ class SetClient:
     def read_all(self):
         return [int(value) for value in self.member.smembers("set")]
 
-    def is_leader(self):
-        return self.member.info("replication")["role"] == "master"
+    def status(self):
+        info = self.member.info("replication")
+        return sim.workloads.Status(is_leader=info["role"] == "master", follows=info.get("master_host"))
+
+    @sim.workloads.action
+    def switchover(self):
+        try:
+            connect(random.choice(system.peers("sentinel")), 26379).sentinel_failover("main")
+        except redis.ResponseError as error:
+            raise sim.workloads.Refused(str(error)) from error
+
+    @sim.workloads.action
+    def rewrite_log(self):
+        self.member.bgrewriteaof()

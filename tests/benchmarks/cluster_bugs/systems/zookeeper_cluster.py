@@ -1,11 +1,14 @@
 """An ensemble of three servers of Debian's ZooKeeper, and a client."""
 
+import re
+
+from hypothesis import strategies as st
 from kazoo.client import KazooClient
 
 import simharness as sim
 
 _JARS = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar"
-_JAVA = f"java -XX:-UsePerfData -XX:TieredStopAtLevel=1 -cp {_JARS}"
+_JAVA = f"java -Dzookeeper.snapCount=$SNAP_COUNT -XX:-UsePerfData -XX:TieredStopAtLevel=1 -cp {_JARS}"
 _MAIN = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 
 
@@ -18,6 +21,7 @@ def ensemble(*properties):
         replicas=3,
         ready="broadcast",
         files={"zoo.cfg": "zookeeper.cfg"},
+        env={"SNAP_COUNT": st.sampled_from([100_000, 20, 2])},
     )
     return sim.system(zk=zk)
 
@@ -47,5 +51,17 @@ class SetClient:
         self.zk.sync("/set")
         return [int(name) for name in self.zk.get_children("/set")]
 
-    def is_leader(self):
-        return "Mode: leader" in self.zk.command(b"srvr")
+    def delete(self, value):
+        self.zk.delete(f"/set/{value}")
+
+    def status(self):
+        reply = re.search(r"Zxid: (\w+)\nMode: (\w+)", self.zk.command(b"srvr"))
+        if reply is None:
+            raise sim.workloads.Refused("it is not serving")
+        zxid = int(reply[1], 16)
+        epoch, count = divmod(zxid, 2**32)
+        is_leader = reply[2] == "leader"
+        # A new leader reports the start of its epoch, which is no transaction that followers could reach.
+        return sim.workloads.Status(
+            is_leader=is_leader, term=epoch if is_leader else None, index=zxid if count else None
+        )
