@@ -20,7 +20,7 @@ SYSTEMS: Final = {
     "etcd_deletes": (HERE / "project/test_etcd_deletes.py::test_register", _ETCD),
     "etcd_watch": (HERE / "project/test_etcd_deletes.py::test_watch", _ETCD),
     "mongodb": (HERE / "project/test_mongodb_set.py", Version("8.3.7", conda=("mongodb=8.3.7",), pip=("pymongo",))),
-    "redis": (HERE / "project/test_redis_cluster.py", Version("8.8.0", conda=("redis-server=8.8.0",), pip=("redis",))),
+    "redis": (HERE / "project/test_redis_cluster.py", Version("Debian's", pip=("redis",), debian=("redis-server",))),
     "zookeeper": (
         HERE / "project/test_zookeeper_operator.py",
         Version("Debian's", pip=("kazoo",), debian=("zookeeper",)),

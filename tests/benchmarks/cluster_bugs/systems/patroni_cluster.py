@@ -91,10 +91,8 @@ class Client:
             return [value for (value,) in db.execute("select value from items")]
 
     def status(self):
-        state = status(self.member, "patroni")
-        is_leader = state["role"] == "primary"
-        # The timeline is a term only at a primary that runs.
-        return sim.workloads.Status(is_leader=is_leader, term=state.get("timeline") if is_leader else None)
+        # The timeline is no term: after an interrupted promotion, another member may choose the same one.
+        return sim.workloads.Status(is_leader=status(self.member, "patroni")["role"] == "primary")
 
     def post(self, path, **body):
         try:
