@@ -17,8 +17,10 @@ from simharness.support.errors import InputError, UsageError
 
 
 def install(entry: Entry) -> Environment:
-    """Return an entry's environment. If its folder has a `package.json`, also install those npm packages there."""
+    """Return an entry's environment. Also install its programs, and the npm packages of its `package.json`."""
     venv = environment(entry.name, entry.dependencies, python=entry.python)
+    if entry.conda:
+        venv.install_programs(entry.conda)
     if entry.folder.joinpath("package.json").exists():
         venv.run("npm", "npm", "install", cwd=entry.folder)
     return venv

@@ -56,6 +56,8 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """The interpreter on `PATH` that the system needs, such as `python3.14`. The default is the running one."""
     servers: tuple[str, ...] = ()
     """The presets whose servers must be installed."""
+    conda: tuple[str, ...] = ()
+    """Packages of conda-forge, whose programs come first on `PATH`."""
     tests: tuple[str, ...]
     """Arguments of pytest. The default is each `test_*.py` of the folder."""
     blind: bool = False

@@ -33,13 +33,19 @@ class Environment(NamedTuple):
         """The environment's `site-packages` directory."""
         return max(self.directory.glob("lib/python*/site-packages"))
 
+    def install_programs(self, packages: Sequence[str]) -> None:
+        """Install packages of conda-forge, in place of earlier ones."""
+        conda = shutil.which("micromamba") or "conda"
+        self.run("conda", conda, "create", "-qy", "--prefix", self.directory / "conda", "-c", "conda-forge", *packages)
+
     def run(self, step: str, *command: str | Path, cwd: Path = ROOT) -> None:
         """Run a command with this environment first on PATH, and log its output to `<step>.log` in the environment.
 
         Raises:
             CommandFailedError: If the command is missing or its exit code is not 0.
         """
-        variables = os.environ | {"PATH": f"{self.directory / 'bin'}{os.pathsep}{os.environ['PATH']}"}
+        folders = self.directory / "bin", self.directory / "conda" / "bin", os.environ["PATH"]
+        variables = os.environ | {"PATH": os.pathsep.join(map(str, folders))}
         log = self.directory / f"{step}.log"
         with log.open("w") as output:
             try:

@@ -44,9 +44,10 @@ def search_for(folder: Path, seed: int, options: argparse.Namespace) -> Result:
     version = bug.fixed if options.fixed else bug.buggy
     if version is None:
         return Result(is_found=False, description="no fixed version installs")
-    words = [bug.test or "test_bug.py", f"--hypothesis-seed={seed}", f"--sim-examples={_MANY_EXAMPLES}"]
+    test = HERE / "project" / bug.test if bug.test else folder / "test_bug.py"
+    words = [test.name, f"--hypothesis-seed={seed}", f"--sim-examples={_MANY_EXAMPLES}"]
     words += ["--sim-keep-going", "-pshrinks_one_bug" if options.shrink else "--sim-shrink-seconds=0"]
-    with search(f"{folder.name}-{seed}", HERE / "project" if bug.test else folder, version, words, options) as running:
+    with search(f"{folder.name}-{seed}", test.parent, version, words, options) as running:
         running.folder.joinpath("pattern").write_text(bug.pattern)
         shrunk = running.folder / "shrunk"
 

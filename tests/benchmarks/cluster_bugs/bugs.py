@@ -19,8 +19,9 @@ from typing import Final
 import msgspec
 
 HERE: Final = Path(__file__).parent
+ROOT: Final = HERE.parents[2]
 GROUPS: Final = ("known", "tuning", "sealed")
-_INSTALLS: Final = HERE.parents[2] / ".venv-ci" / "cluster_bugs"
+_INSTALLS: Final = ROOT / ".venv-ci" / "cluster_bugs"
 
 
 class Version(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -61,7 +62,7 @@ class Bug(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     buggy: Version
     fixed: Version | None = None
     test: str = ""
-    """A test in `project/`, in place of `test_bug.py`."""
+    """A test in place of `test_bug.py`, with its path from `project/`."""
 
 
 def bug_folders(group: str) -> list[Path]:

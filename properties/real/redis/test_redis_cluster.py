@@ -79,4 +79,5 @@ servers = sim.redis(
 
 @sim.test(sim.system(redis=servers, prepare=form_cluster))
 def test_set(world):
+    """The replicas follow the winner of a failover: https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/"""
     world.check_workload(sim.workloads.Set(), Redis)
