@@ -97,7 +97,9 @@ class ClusterStory(ProcessStory):
             if ending is None or ending["outcome"] == ActionOutcome.DONE:
                 faults.append(fault)
             else:
-                faults.append(fault._replace(label=f"{fault.label} -> {ending['outcome']} ({ending['error']})"))
+                label = f"{fault.label} -> {ending['outcome']} ({ending['error']})"
+                is_refused = ending["outcome"] == ActionOutcome.REFUSED
+                faults.append(fault._replace(label=label, end_ns=fault.start_ns if is_refused else fault.end_ns))
         return faults
 
     def sections(self, samples: SampledStates, failure: FailedCheck) -> list[Section]:

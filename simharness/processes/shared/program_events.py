@@ -196,6 +196,7 @@ class Excuse(StrEnum):
     TOLERATED = "tolerated"
     OUTAGE = "explained by a fault"
     CORRUPTION = "a fault has corrupted one of its files"
+    REMOVAL = "an action has removed it from its cluster"
     INTENDED = "this program exits like that on purpose"
     LEFT_TO_PARENT = "a child process has exited for an outage error"
     LOGGED = "caught and logged"

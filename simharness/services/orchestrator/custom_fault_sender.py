@@ -1,7 +1,7 @@
 """The engine's side of the user's own faults; see `ServiceFault`."""
 
 from simharness.processes.shared.program_events import Symptom
-from simharness.services.shared.operator_faults import OperatorAction
+from simharness.services.shared.operator_faults import REPLACE_MEMBER, OperatorAction
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import EndFault, FaultName, NameFault
 from simharness.simulator.plugins.fault_classes import fault_class
@@ -89,6 +89,11 @@ class CustomFaultSender:
         if not request.has_effect:
             self.without_effect.append(fault)
         return fault
+
+    def removed_peers(self) -> list[str]:
+        """Return the members whose replacement has begun, and has not ended."""
+        actions = [fault for fault in self._active if isinstance(fault, OperatorAction)]
+        return [action.peer for action in actions if action.name == REPLACE_MEMBER]
 
     def ends_ns(self, now_ns: int) -> dict[Mutation, int]:
         """Return the end of each fault so far. For an active one, that is `now_ns`."""

@@ -177,6 +177,15 @@ def replaces(world):
     assert Replaces.log == ["remove db-2", "remove db-2", "add db-2"]
 
 
+def ends_a_member(world, member, call):
+    def remove_member(self, removed):
+        with suppress(OSError):
+            Client(member).ask(call)
+
+    client = type("Db", (Client,), {"remove_member": remove_member, "add_member": lambda self, added: None})
+    check(world, client, faults=replacing(world, "db-2"), timeout_seconds=2)
+
+
 def with_client(base=Client, **methods):
     return partial(check, client=type("Db", (base,), methods), faults=nullcontext())
 
@@ -273,6 +282,9 @@ CASES = {
         world, Operator, faults=taking_over(world, "db-2", "db-1"), rules=[no_member_leads_twice]
     ),
     "replaces": replaces,
+    "the removed member exits": partial(ends_a_member, member="db-2", call="quit"),
+    "the removed member crashes": partial(ends_a_member, member="db-2", call="crash"),
+    "another member exits": partial(ends_a_member, member="db-3", call="quit"),
     "cannot add": lambda world: check(
         world, type("Db", (Replaces,), {"add_member": refuse}), faults=replacing(world, "db-1")
     ),

@@ -7,6 +7,7 @@ count that they hear of. Their data is a hash of all ticks. Each member owns eve
 import json
 import os
 import socket
+import sys
 import time
 import zlib
 from contextlib import suppress
@@ -74,6 +75,12 @@ class Member:
             with STATE.open("w") as file:
                 print(json.dumps([self.term, 0, 0]), file=file, flush=True)
                 os.fsync(file)  # takes no time, unless the disk is slow
+
+    def quit(self):
+        sys.exit(1)
+
+    def crash(self):
+        return self.count / 0
 
     def status(self):
         leads = self.leader == self.name

@@ -5,6 +5,7 @@ import re
 import pytest
 
 import simharness as sim
+from simharness.processes.shared.program_events import Excuse
 from simharness.services.reach import Reach, reach_of
 from simharness.simulator.checks.histories.proof import proof_of
 from simharness.support.secret_masks import Secrets
@@ -112,6 +113,17 @@ def test_a_removal_with_an_unknown_outcome_is_repeated_and_undone():
     ]  # the member keeps running
     (failure,) = events(run_of(cases.runs_a_case, "cannot add"), "ProgramFailed")
     assert "`add_member('db-1')` has not succeeded within 6 s after the faults" in failure["error"]
+
+
+def test_a_removed_member_may_exit():
+    run = passing(run_of(cases.runs_a_case, "the removed member exits"))
+    assert Excuse.REMOVAL in [event["excuse"] for event in events(run, "ProgramErrorTolerated")]
+
+
+@pytest.mark.parametrize("case", ["the removed member crashes", "another member exits"])
+def test_a_removal_excuses_nothing_else(case):
+    (failure,) = events(run_of(cases.runs_a_case, case), "ProgramFailed")
+    assert re.search("ZeroDivisionError|status 1", failure["error"])
 
 
 def test_each_group_has_its_own_leader():

@@ -12,7 +12,7 @@ from simharness.processes.guest.unmocked import sleep
 from simharness.processes.shared.service_events import ACTION_BEGAN, ACTION_ENDED, ActionOutcome
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.guest.readiness import ServiceNotReadyError
-from simharness.services.guest.workloads.calls import Call
+from simharness.services.guest.workloads.calls import Call, Refused
 from simharness.services.guest.workloads.client_class import ADD_MEMBER, REMOVE_MEMBER, ClientClass
 from simharness.services.guest.workloads.connection import Connection, NoResultError
 from simharness.services.guest.workloads.settings import WorkloadSettings
@@ -104,7 +104,7 @@ class Actions:
     def _replace(self, member: str, seconds: float) -> None:
         """Remove a member, and add it again. Once the removal may have happened, only the end of the test stops that."""
         if not self._replacing.acquire(blocking=False):
-            raise NoResultError(RuntimeError("another member is being replaced"), is_refused=True)
+            raise NoResultError(Refused("another member is being replaced"), is_refused=True)
         try:
             errors = self._ask_others(REMOVE_MEMBER, member)
             if errors and all(error.is_refused for error in errors):

@@ -15,6 +15,12 @@ SETUP = (
 
 
 class Operator(ZooKeeper):
+    def read(self, key):
+        transaction = self.zk.transaction()  # unlike `sync`, it needs a quorum (ZOOKEEPER-1675)
+        transaction.check(key, -1)
+        transaction.commit()
+        return super().read(key)
+
     def status(self):
         reply = re.search(r"Zxid: (\w+)\nMode: (\w+)", self.zk.command(b"srvr"))
         if reply is None:
