@@ -31,7 +31,6 @@ from simharness.search.nemesis.plans import (
 from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.scenario.faults.disks import DiskFault
 from simharness.simulator.scenario.faults.peers import ProcessExit, Restart
-from simharness.support.units import NS_PER_MS
 
 AIMED_DELAYS_MS: Final = (1, 3, 10, 20, 30, 50, 70, 100, 140, 200, 300)
 """Roughly a log scale. The shortest delays are rarer, because a request takes a few milliseconds to arrive."""
@@ -44,7 +43,7 @@ _SERIES_LENGTH: Final = 6
 """How many incidents in a row have the same action. Some states arise only if an action is repeated."""
 _SERIES_PER_PLAN: Final = 8
 _CUES: Final = (Cue.ACTION_BEGUN, Cue.ACTION_DONE, Cue.ACTION_DONE, None)
-"""What the outage follows. With None, the action follows the outage."""
+"""The outage follows one of these cues. With None, the action follows the outage."""
 _HAS_SLOW_DISKS: Final = (False, False, True)
 _SYNC_MS: Final = 50
 _LONE_GAP_MS: Final = 2_000
@@ -63,7 +62,8 @@ def draw_action_plan(draws: Draws, outage_kinds: Sequence[str], window: Window) 
         for _ in range(1 if is_lasting else _SERIES_LENGTH):
             kind = draw_kinds(draws, crash_kinds if slow_disks else outage_kinds, window)[0]
             action = _draw_action(draws, name, window)
-            if cue := Cue.ACTION_BEGUN if slow_disks else draws.pick(_CUES):
+            cue = Cue.ACTION_BEGUN if slow_disks else draws.pick(_CUES)
+            if cue:
                 first = Incident(100, Cue.WRITE, 0, (action._replace(delay_ms=draws.pick(_DELAYS_AFTER_WRITE_MS)),))
                 incidents += [first, Incident(100, cue, 0, _draw_aimed_faults(draws, kind, window))]
             else:
@@ -73,7 +73,7 @@ def draw_action_plan(draws: Draws, outage_kinds: Sequence[str], window: Window) 
 
 
 def _draw_slow_disks(draws: Draws, window: Window) -> tuple[Step, ...]:
-    duration_ms = min(window.work_ns // NS_PER_MS, window.max_duration_ms)
+    duration_ms = window.background_ms
     background_kinds = [kind for kind in window.allowed.kinds if fault_class(kind).is_background]
     kinds = [kind for kind in background_kinds if issubclass(fault_class(kind), DiskFault)]
     return tuple([Step(kind, Role.ALL, 0, duration_ms, draws(seeds()), max_delay_ms=_SYNC_MS) for kind in kinds])

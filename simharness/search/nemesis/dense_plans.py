@@ -120,7 +120,7 @@ def is_noise(kind: str) -> bool:
 
 def _draw_mild_background(draws: Draws, window: Window) -> Iterator[Step]:
     """Draw background faults that last for a whole dense window, and so must let the system work."""
-    duration_ms = min(window.work_ns // NS_PER_MS, window.max_duration_ms)
+    duration_ms = window.background_ms
     for kind in window.allowed.kinds:
         if fault_class(kind).is_background and draws.pick((False, False, True)):
             role = draws.pick((Role.ALL, Role.LEADER, Role.FOLLOWER))

@@ -194,6 +194,11 @@ class Window(NamedTuple):
     """As in `Role`."""
 
     @property
+    def background_ms(self) -> int:
+        """The duration of a fault that lasts for the whole work, as far as the limit allows."""
+        return min(self.work_ns // NS_PER_MS, self.max_duration_ms)
+
+    @property
     def fault_kinds(self) -> list[str]:
         """The allowed kinds, without those of repairs."""
         return [kind for kind in dict.fromkeys(self.allowed.kinds) if kind not in ENDS]
