@@ -15,7 +15,6 @@ neither is the same refused connection a minute later.
 A corrupted file is the exception. The right reaction to it is a *refusal*: to fail a request with an
 error of any class, or to exit cleanly during the start. So those are excused, and the outage of that
 service never ends. A crash is not a refusal. Only the test's assertions can tell that it serves wrong data.
-Likewise, a member may exit cleanly while an action has removed it from its cluster.
 
 A failure is a `ProgramFailed` event. Its field `symptom` is set only if the error looks like an
 outage. Otherwise, `unknown_class` may name an exception class that the user could declare as one.
@@ -72,8 +71,8 @@ _CRASHES: Final = (PeerKill, ProcessExit, Restart, DiskCrash)
 class Outages:
     """Judges the failures of the services in one run.
 
-    The orchestrator calls `add_contact` for every packet, and refreshes `ends_ns`,
-    `corrupted_peers` and `removed_peers` before each call to `judge`.
+    The orchestrator calls `add_contact` for every packet, and refreshes `ends_ns` and
+    `corrupted_peers` before each call to `judge`.
     """
 
     def __init__(self, scenario: Scenario) -> None:
@@ -82,8 +81,6 @@ class Outages:
         """An ordered set of the pairs of peers that have communicated. It holds both orders of each pair."""
         self.corrupted_peers: Sequence[str] = ()
         """The peers in which a fault has damaged a file so far."""
-        self.removed_peers: Sequence[str] = ()
-        """The members that an action is removing, or has removed and not yet added again."""
         self.ends_ns: Mapping[Mutation, int] = {}
         """The faults that outlast their `over_ns`, each with its end. A long fault lasts until its clients have tried again."""
 
@@ -110,8 +107,6 @@ class Outages:
         is_refusal = failure.get(IS_REFUSAL) and (is_starting or not failure.get(IS_EXIT))
         if peer in self.corrupted_peers and is_refusal:
             return {**failure, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.CORRUPTION.value}
-        if peer in self.removed_peers and failure.get(IS_REFUSAL) and failure.get(IS_EXIT):
-            return {**failure, "kind": PROGRAM_ERROR_TOLERATED, "excuse": Excuse.REMOVAL.value}
         faults = [fault for fault in mutations if fault.at_ns <= now_ns and not fault.is_end(self._scenario)]
         if not faults or failure.get(IS_VIOLATION):
             return dict(failure)

@@ -9,6 +9,7 @@ from simharness.services.shared.world_requests import (
     CountSentFaults,
     EndFault,
     GetEvents,
+    GetExitOnRemoval,
     GetExtraTime,
     GetFaultPeriods,
     GetFaultTimeLeft,
@@ -44,6 +45,7 @@ WorldRequest = (
     | ReadSqlite
     | GetFaultPeriods
     | GetUptime
+    | GetExitOnRemoval
     | ReplaceDisk
     | GetMore
 )

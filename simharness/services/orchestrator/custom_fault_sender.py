@@ -1,6 +1,9 @@
 """The engine's side of the user's own faults; see `ServiceFault`."""
 
-from simharness.processes.shared.program_events import Symptom
+from collections.abc import Mapping
+from typing import Any
+
+from simharness.processes.shared.program_events import IS_EXIT, IS_REFUSAL, Symptom
 from simharness.services.shared.operator_faults import REPLACE_MEMBER, OperatorAction
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import EndFault, FaultName, NameFault
@@ -32,6 +35,8 @@ class CustomFaultSender:
         self.sent_count = 0
         self.without_effect: list[Mutation] = []
         """The faults whose `apply` has returned False, or has raised an exception."""
+        self.exits_on_removal: dict[str, str] = {}
+        """The errors that the active replacements have excused. Such an action fails the test if its removal is refused."""
 
     def name(self, request: NameFault) -> FaultName:
         """Import and check a class that the test has named."""
@@ -88,12 +93,20 @@ class CustomFaultSender:
         self._ended_ns[fault] = max(now_ns, fault.over_ns())
         if not request.has_effect:
             self.without_effect.append(fault)
+        if not self._is_replacing(fault.peer):
+            self.exits_on_removal.pop(fault.peer, None)
         return fault
 
-    def removed_peers(self) -> list[str]:
-        """Return the members whose replacement has begun, and has not ended."""
+    def excuse_by_removal(self, peer: str, failure: Mapping[str, Any]) -> bool:
+        """Return whether a `ProgramFailed` event is the clean exit of a member that is being replaced, and keep it if so."""
+        if not (self._is_replacing(peer) and failure.get(IS_REFUSAL) and failure.get(IS_EXIT)):
+            return False
+        self.exits_on_removal.setdefault(peer, failure["error"])
+        return True
+
+    def _is_replacing(self, peer: str) -> bool:
         actions = [fault for fault in self._active if isinstance(fault, OperatorAction)]
-        return [action.peer for action in actions if action.name == REPLACE_MEMBER]
+        return any(action.name == REPLACE_MEMBER and action.peer == peer for action in actions)
 
     def ends_ns(self, now_ns: int) -> dict[Mutation, int]:
         """Return the end of each fault so far. For an active one, that is `now_ns`."""

@@ -190,6 +190,12 @@ class Uptime(msgspec.Struct, frozen=True):
     """The time since it started on its current disk."""
 
 
+class GetExitOnRemoval(WorldCall, frozen=True):
+    """Asks for the error of a replica that only its replacement has excused so far. The reply is empty if there is none."""
+
+    peer: str
+
+
 class ReplaceDisk(WorldCall, frozen=True):
     """Lets a replica that is down start on a new disk. From then on, it has the additional variables `env`."""
 

@@ -177,10 +177,16 @@ def replaces(world):
     assert Replaces.log == ["remove db-2", "remove db-2", "add db-2"]
 
 
-def ends_a_member(world, member, call):
+def ends_a_member(world, member, call, errors=()):
+    """Each call of `remove_member` raises the next of the errors. The first call ends the member."""
+    calls, errors = [call], list(errors)
+
     def remove_member(self, removed):
         with suppress(OSError):
-            Client(member).ask(call)
+            while calls:
+                Client(member).ask(calls.pop())
+        if errors:
+            raise errors.pop(0)
 
     client = type("Db", (Client,), {"remove_member": remove_member, "add_member": lambda self, added: None})
     check(world, client, faults=replacing(world, "db-2"), timeout_seconds=2)
@@ -283,6 +289,9 @@ CASES = {
     ),
     "replaces": replaces,
     "the removed member exits": partial(ends_a_member, member="db-2", call="quit"),
+    "the removal is unknown": partial(ends_a_member, member="db-2", call="quit", errors=[TimeoutError, Refused]),
+    "all refuse the removal": partial(ends_a_member, member="db-2", call="quit", errors=[Refused, Refused]),
+    "exits before its removal": partial(ends_a_member, member="db-2", call="quit", errors=[Refused]),
     "the removed member crashes": partial(ends_a_member, member="db-2", call="crash"),
     "another member exits": partial(ends_a_member, member="db-3", call="quit"),
     "cannot add": lambda world: check(

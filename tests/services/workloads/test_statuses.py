@@ -115,9 +115,16 @@ def test_a_removal_with_an_unknown_outcome_is_repeated_and_undone():
     assert "`add_member('db-1')` has not succeeded within 6 s after the faults" in failure["error"]
 
 
-def test_a_removed_member_may_exit():
-    run = passing(run_of(cases.runs_a_case, "the removed member exits"))
+@pytest.mark.parametrize("case", ["the removed member exits", "the removal is unknown"])
+def test_a_removed_member_may_exit(case):
+    run = passing(run_of(cases.runs_a_case, case))
     assert Excuse.REMOVAL in [event["excuse"] for event in events(run, "ProgramErrorTolerated")]
+
+
+@pytest.mark.parametrize("case", ["all refuse the removal", "exits before its removal"])
+def test_a_refused_removal_excuses_no_exit(case):
+    (failure,) = events(run_of(cases.runs_a_case, case), "ProgramFailed")
+    assert re.search("db-2 has exited, although db-1 refused to remove it: .*status 1", failure["error"])
 
 
 @pytest.mark.parametrize("case", ["the removed member crashes", "another member exits"])

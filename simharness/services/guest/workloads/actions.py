@@ -16,9 +16,9 @@ from simharness.services.guest.workloads.calls import Call, Refused
 from simharness.services.guest.workloads.client_class import ADD_MEMBER, REMOVE_MEMBER, ClientClass
 from simharness.services.guest.workloads.connection import Connection, NoResultError
 from simharness.services.guest.workloads.settings import WorkloadSettings
-from simharness.services.guest.workloads.verdicts import SLOW_RECOVERY_ADVICE, fail
+from simharness.services.guest.workloads.verdicts import SLOW_RECOVERY_ADVICE, error_of_rule, fail
 from simharness.services.shared.operator_faults import REPLACE_MEMBER, OperatorAction
-from simharness.services.shared.world_requests import GetFaultTimeLeft, ReplaceDisk
+from simharness.services.shared.world_requests import GetExitOnRemoval, GetFaultTimeLeft, ReplaceDisk
 from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.support.units import NS_PER_S
@@ -72,6 +72,7 @@ class Actions:
 
         Raises:
             ValueError: If the workload has no such action or member.
+            AssertionError: If a member has exited with an error, although its removal was refused.
             ServiceNotReadyError: If a removed member cannot be added again.
         """
         if action.name not in self._classes or action.peer not in self._settings.members:
@@ -106,11 +107,7 @@ class Actions:
         if not self._replacing.acquire(blocking=False):
             raise NoResultError(Refused("another member is being replaced"), is_refused=True)
         try:
-            errors = self._ask_others(REMOVE_MEMBER, member)
-            if errors and all(error.is_refused for error in errors):
-                raise errors[-1]
-            if errors:
-                self._insist(REMOVE_MEMBER, member)
+            self._remove(member)
             sleep(seconds)
             rejoin_env = self._settings.rejoin_envs[member]
             if rejoin_env is not None:
@@ -122,22 +119,39 @@ class Actions:
         finally:
             self._replacing.release()
 
-    def _ask_others(self, method: Call, member: str) -> list[NoResultError]:
-        """Call a method at each other member, until it succeeds. Return the errors if it never does."""
-        errors = []
-        for other in self._settings.members:
-            try:
-                if other != member:
-                    self._call(self._classes[REPLACE_MEMBER], other, method, member)
-                    return []
-            except NoResultError as error:
-                errors.append(error)
-        return errors
+    def _remove(self, member: str) -> None:
+        """Remove a member. If all others refuse, raise the last refusal."""
+        is_refused = True
+        for other in self._others(member):
+            if (error := self._ask(other, REMOVE_MEMBER, member)) is None:
+                return
+            last_error = error
+            is_refused &= error.is_refused
+            if is_refused and (exit_error := call(GetExitOnRemoval(member), str)):
+                note = f"{member} has exited, although {other} refused to remove it: {exit_error}"
+                fail(note, error_of_rule("only_a_removed_member_exits"))
+        if is_refused:
+            raise last_error
+        self._insist(REMOVE_MEMBER, member)
 
     def _insist(self, method: Call, member: str) -> None:
+        """Call a method at the other members in turn, until it succeeds."""
         seconds = self._settings.recovery_seconds
-        while errors := self._ask_others(method, member):
+        while True:
+            for other in self._others(member):
+                if (error := self._ask(other, method, member)) is None:
+                    return
             if not call(GetFaultTimeLeft(round(seconds * NS_PER_S)), int):
                 note = f"`{method.name}({member!r})` has not succeeded within {seconds} s after the faults"
-                fail(f"{note}. The last error: {errors[-1]}. {SLOW_RECOVERY_ADVICE}", ServiceNotReadyError)
+                fail(f"{note}. The last error: {error}. {SLOW_RECOVERY_ADVICE}", ServiceNotReadyError)
             sleep(_RETRY_SECONDS)
+
+    def _others(self, member: str) -> list[str]:
+        return [other for other in self._settings.members if other != member]
+
+    def _ask(self, other: str, method: Call, member: str) -> NoResultError | None:
+        try:
+            self._call(self._classes[REPLACE_MEMBER], other, method, member)
+        except NoResultError as error:
+            return error
+        return None
