@@ -41,8 +41,8 @@ def without_each(*injected: Mutation | Triggered) -> list[tuple[Mutation | Trigg
 
 def test_every_fault_that_lasts_is_here() -> None:
     """Those that end a process are ended like a kill."""
-    lasting = set(kinds_in(LastingFault))
-    assert lasting == {*ENDED, "worker_exit", "process_exit", "process_signal", "upgrade"}
+    lasting = set(kinds_in(LastingFault)) - set(kinds_in(ProcessSignal))
+    assert lasting == {*ENDED, "worker_exit", "process_exit"}
 
 
 @pytest.mark.parametrize("kind", ENDED)
