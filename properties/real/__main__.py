@@ -54,7 +54,7 @@ def replay(entry: Entry) -> int:
 def search(entry: Entry) -> int:
     """Check that the tests find only the failures that their markers expect. Return the number of tests."""
     venv = install(entry)
-    return run_pytest(venv, "search", entry, "--sim-all-faults", *entry.tests)
+    return run_pytest(venv, "search", entry, *["--sim-all-faults"] * entry.all_faults, *entry.tests)
 
 
 def confirm(entry: Entry) -> int:
@@ -110,7 +110,7 @@ def main(arguments: Sequence[str]) -> int:
     parser.add_argument("names", nargs="*", metavar="NAME", help="an entry or a folder (default: all)")
     modes = parser.add_mutually_exclusive_group()
     for option, action, help_text in (
-        ("--search", search, "run the tests, until each single fault was tried"),
+        ("--search", search, "run the tests, and try each single fault unless that takes too long"),
         ("--confirm", confirm, "run each confirm.py, on real servers"),
         ("--fixed", check_fixes, "check each fix.patch and each fixed release"),
         ("--all-patches", check_all_patches, "apply all patches, and run each test that has an accepted file in full"),

@@ -60,6 +60,8 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """Packages of conda-forge, whose programs come first on `PATH`."""
     tests: tuple[str, ...]
     """Arguments of pytest. The default is each `test_*.py` of the folder."""
+    all_faults: bool = True
+    """A search tries each single fault. Under a workload, a cluster has too many for that."""
     blind: bool = False
     """The test is a consistency check that was written from the application's user documentation alone."""
     findings: tuple[Finding, ...] = ()

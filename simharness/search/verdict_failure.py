@@ -140,7 +140,8 @@ def raised_in(failure: EventRecord) -> Raised:
     try:
         return msgspec.convert(failure.event.get("raised"), Raised)
     except msgspec.ValidationError:
-        return Raised.of(Exception(failure.event.get("error")))
+        parts = [str(failure.event[field]) for field in ("error", "crash") if field in failure.event]
+        return Raised.of(Exception(": ".join(parts)))
 
 
 def _program_error(verdict: Verdict, records: Sequence[Record]) -> EventRecord | None:

@@ -7,6 +7,8 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 
+from simharness.search.verdict_failure import raised_in
+from simharness.simulator.engine.records import EventRecord
 from simharness.support.raised import Raised
 from tests.stateful.running import project, run_pytest
 
@@ -164,3 +166,9 @@ def test_a_stand_in_matches_as_its_exception_does(error: BaseException) -> None:
         pytest.RaisesGroup(ValueError),
     ):
         assert raises.matches(stand_in) == raises.matches(error), raises
+
+
+def test_a_marker_can_tell_two_panics_apart() -> None:
+    event = {"error": "db ended with exit status 2", "crash": "panic: no local ID"}
+    stand_in = raised_in(EventRecord(0, 0, "db", "executable", event)).stand_in()
+    assert [pytest.RaisesExc(match=text).matches(stand_in) for text in ("no local ID", "no quorum")] == [True, False]

@@ -2,6 +2,7 @@
 
 import socket
 
+import pytest
 import redis
 from hypothesis import strategies as st
 
@@ -77,6 +78,11 @@ servers = sim.redis(
 )
 
 
+@pytest.mark.xfail(
+    raises=pytest.RaisesExc(AssertionError, match="in group a do not agree on a leader"),
+    strict=False,
+    reason="findings/replica_follows_replica",
+)
 @sim.test(sim.system(redis=servers, prepare=form_cluster))
 def test_set(world):
     """The replicas follow the winner of a failover: https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/"""
