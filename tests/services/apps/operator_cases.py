@@ -105,4 +105,5 @@ class Documents:
 @sim.test(sim.system(db=sim.mongodb(replicas=3)))
 def mongodb(world):
     actions = [("db-2", "checkpoint"), ("db-3", "replace_member"), ("db-2", "step_up"), ("db-2", "step_down")]
+    actions += [("db-3", "step_up"), ("db-3", "replace_member")]  # the primary
     world.check_workload(sim.workloads.Set(), Documents, faults=acting(world, *actions), seconds=1)

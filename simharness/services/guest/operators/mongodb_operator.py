@@ -28,6 +28,10 @@ class MongoOperator:
         timeouts = dict.fromkeys(("serverSelectionTimeoutMS", "connectTimeoutMS", "socketTimeoutMS"), _TIMEOUT_MS)
         self._client = pymongo.MongoClient(member, directConnection=True, retryReads=False, **timeouts)
 
+    def connect(self) -> None:
+        """Reach the member. Without this, a request that was never sent would have an unknown outcome."""
+        self._command("ping")
+
     def close(self) -> None:
         """Close the connections."""
         self._client.close()
@@ -69,7 +73,9 @@ class MongoOperator:
         self._command("fsync")
 
     def remove_member(self, member: str) -> None:
-        """Remove a member from the configuration, unless it is gone already. Only the primary can."""
+        """Remove a member from the configuration, unless it is gone already. Only a primary can, and not itself."""
+        if self.status().follows == member:
+            self.step_up()
         self._reconfigure(lambda members: [each for each in members if _host_of(each["host"]) != member])
 
     def add_member(self, member: str) -> None:
