@@ -5,6 +5,7 @@ import socket
 import time
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
+from unittest.mock import patch
 
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -177,6 +178,33 @@ def replaces(world):
     assert Replaces.log == ["remove db-2", "remove db-2", "add db-2"]
 
 
+def adds_late(world):
+    refusals = [Refused] * 5
+
+    def add_member(self, member):
+        if refusals:
+            raise refusals.pop()
+
+    check(world, type("Db", (Replaces,), {"add_member": add_member}), faults=replacing(world, "db-2"))
+    assert not refusals
+
+
+def with_preset(world, preset, **attributes):
+    client = type("Db", (), {name: getattr(Client, name) for name in ("__init__", "ask", "tick")} | attributes)
+    with patch("simharness.services.guest.world._operator_of", return_value=preset):
+        check(world, client)
+
+
+def has_a_slow_member(world):
+    ready_at = time.monotonic() + 3
+
+    class Preset(Replaces):
+        def status(self):
+            return refuse(self) if self.member == "db-1" and time.monotonic() < ready_at else super().status()
+
+    with_preset(world, Preset)
+
+
 def ends_a_member(world, member, call, errors=()):
     """Each call of `remove_member` raises the next of the errors. The first call ends the member."""
     calls, errors = [call], list(errors)
@@ -209,6 +237,11 @@ class Sharded(Client):
         return [replace(super().status(), group="all"), Status(group=self.member, is_leader=True, term=1)]
 
 
+class FollowsAnOutsider(Sharded):
+    def status(self):
+        return Status(group="a", is_leader=True) if self.member == "db-1" else Status(group="b", follows="db-1")
+
+
 class NeedsDb1(Client):
     def tick(self):
         leader = Client("db-1")
@@ -224,13 +257,13 @@ class WaitsForDb1(NeedsDb1):
             time.sleep(0.2)
 
 
-def loses_its_group(world):
+def loses_its_group(world, members):
     lost = []
 
     @contextmanager
     def losing():
         yield
-        lost.append("db-1")
+        lost.extend(members)
 
     def status(self):
         return [] if self.socket.getpeername()[0] in map(socket.gethostbyname, lost) else [Status(group="g", index=1)]
@@ -306,7 +339,13 @@ CASES = {
     "follows a port": lambda world: check(
         world, type("Db", (Client,), {"status": lambda self: Status(follows="db-1:7000")}), faults=nullcontext()
     ),
-    "loses its group": loses_its_group,
+    "loses its group": partial(loses_its_group, members=["db-1"]),
+    "all lose their group": partial(loses_its_group, members=MEMBERS),
+    "follows an outsider": lambda world: check(world, FollowsAnOutsider, faults=nullcontext()),
+    "adds late": adds_late,
+    "has a slow member": has_a_slow_member,
+    "no replace_member": partial(with_preset, preset=Replaces, replace_member=None),
+    "no add_member": partial(with_preset, preset=Replaces, add_member=None),
     "never leads": lambda world: check(
         world, type("Db", (Client,), {"status": lambda self: Status(is_leader=False)}), faults=nullcontext()
     ),

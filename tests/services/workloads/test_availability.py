@@ -43,13 +43,21 @@ def test_it_agrees_with_a_search_through_all_intervals(faults, first, length):
 
     def has_majority(start_ns, end_ns):
         active = [fault for fault in faults if fault.start_ns <= end_ns and start_ns <= fault.end_ns]
-        return any(all([member] in fault.sides for fault in active) for member in MEMBERS)
+        has_time = not any(start_ns < fault.start_ns <= start_ns + LIMIT * S for fault in faults)
+        return has_time and any(all([member] in fault.sides for fault in active) for member in MEMBERS)
 
     # An interval begins at the last success or just after a whole second, and ends with a failed write.
     starts_ns = [first * S - S // 2 + 1, *[second * S + 1 for second in failing]]
     ends_ns = [second * S + S // 2 + 1 for second in failing]
     is_broken = any(end - 1 - start > LIMIT * S and has_majority(start, end) for start in starts_ns for end in ends_ns)
     assert (judge(faults, failing) is not None) == is_broken
+
+
+def test_each_fault_gets_the_time_for_a_failover():
+    faults = [period(2, 15, "a"), period(4, 15, "a")]
+    assert judge(faults[:1], range(2, 7)) is not None
+    assert judge(faults, range(2, 7)) is None
+    assert judge(faults, range(2, 9)) is not None
 
 
 def test_a_claim_about_a_service_ignores_outages_of_members():

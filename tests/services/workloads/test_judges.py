@@ -216,6 +216,8 @@ def test_a_compacting_log_passes_unless_it_drops_an_event_after_its_gaps(actions
 
 def test_gaps_alone_are_inconclusive():
     assert judge(COMPACTED, publish(1), resumed("a", None, (1, None))).is_vacuous
+    assert judge(COMPACTED, *THREE_CHANGES, resumed("a", None, (1, 1), (3, None))).is_vacuous
+    assert not judge(COMPACTED, *THREE_CHANGES, resumed("a", None, (2, None), (3, 2))).is_vacuous
 
 
 def test_a_transaction_is_a_write_if_it_appends():

@@ -115,6 +115,20 @@ def test_a_removal_with_an_unknown_outcome_is_repeated_and_undone():
     assert "`add_member('db-1')` has not succeeded within 6 s after the faults" in failure["error"]
 
 
+def test_a_preset_waits_for_a_slow_member():
+    reach = reach_of(passing(run_of(cases.runs_a_case, "has a slow member")))
+    assert (reach.rules["one leader in the end"], list(reach.actions)) == (1, ["replace_member"])
+
+
+@pytest.mark.parametrize("case", ["no replace_member", "no add_member"])
+def test_a_client_turns_off_a_replacement_by_any_of_its_names(case):
+    assert reach_of(passing(run_of(cases.runs_a_case, case))).actions == {}
+
+
+def test_a_replacement_by_hand_gets_time_to_recover():
+    passing(run_of(cases.runs_a_case, "adds late"))
+
+
 @pytest.mark.parametrize("case", ["the removed member exits", "the removal is unknown"])
 def test_a_removed_member_may_exit(case):
     run = passing(run_of(cases.runs_a_case, case))
@@ -151,6 +165,8 @@ def test_availability_is_claimed_only_while_enough_peers_are_up(name, is_judged)
     [
         ("blocked", "no write succeeds for more than 2 s"),
         ("loses its group", "db-1 no longer reports a status in group g"),
+        ("all lose their group", "db-1 no longer reports a status in group g"),
+        ("follows an outsider", "in group b do not agree on a leader: db-2 follows db-1"),
         ("never leads", "do not agree on a leader: db-1 does not lead"),
     ],
 )

@@ -5,6 +5,7 @@ overlap with each other and with faults. One more action, `replace_member`, cons
 """
 
 import threading
+import time
 from collections.abc import Callable
 from typing import Final
 
@@ -56,9 +57,11 @@ class Actions:
             self._classes[REPLACE_MEMBER] = client
         if preset is not None:
             self._classes |= {name: preset for name in preset.actions if not client.mentions(name)}
-            if preset.has(REMOVE_MEMBER) and not client.mentions(REMOVE_MEMBER.name):
+            if preset.has(REMOVE_MEMBER) and not (
+                client.mentions(REMOVE_MEMBER.name) or client.mentions(ADD_MEMBER.name)
+            ):
                 self._classes[REPLACE_MEMBER] = preset
-        if len(settings.members) < _MIN_MEMBERS_TO_REPLACE:
+        if len(settings.members) < _MIN_MEMBERS_TO_REPLACE or client.mentions(REPLACE_MEMBER):
             self._classes.pop(REPLACE_MEMBER, None)
         self._replacing = threading.Lock()
 
@@ -137,11 +140,12 @@ class Actions:
     def _insist(self, method: Call, member: str) -> None:
         """Call a method at the other members in turn, until it succeeds."""
         seconds = self._settings.recovery_seconds
+        deadline = time.monotonic() + seconds  # the test's own faults leave no time
         while True:
             for other in self._others(member):
                 if (error := self._ask(other, method, member)) is None:
                     return
-            if not call(GetFaultTimeLeft(round(seconds * NS_PER_S)), int):
+            if time.monotonic() > deadline and not call(GetFaultTimeLeft(round(seconds * NS_PER_S)), int):
                 note = f"`{method.name}({member!r})` has not succeeded within {seconds} s after the faults"
                 fail(f"{note}. The last error: {error}. {SLOW_RECOVERY_ADVICE}", ServiceNotReadyError)
             sleep(_RETRY_SECONDS)

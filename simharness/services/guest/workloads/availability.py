@@ -83,6 +83,8 @@ class AvailabilityJudge:
     def violation(self, attempts: Sequence[Attempt]) -> Judgement | None:
         """Return a `Fail` for the first time without a write that is too long. `attempts` are in the order of their start."""
         for since_ns, served_ns in self._silences(attempts):
+            if any(since_ns < fault.start_ns <= since_ns + self._limit_ns for fault in self._faults):
+                continue  # each fault may need a failover of its own
             failures = [each for each in attempts if not each.operation.is_ok and each.end_ns < served_ns]
             if (judgement := self._violation_since(since_ns, failures)) is not None:
                 return judgement
@@ -93,18 +95,19 @@ class AvailabilityJudge:
         for since_ns, _ in self._silences(attempts):
             end_ns = since_ns + self._limit_ns
             if end_ns <= until_ns and self._healthy(since_ns, end_ns):
-                return f"no write succeeded for more than {self._seconds:g} s, but too few were tried to fail the test"
+                reason = "too few were tried to fail the test, or faults followed each other too closely"
+                return f"no write succeeded for more than {self._seconds:g} s, but {reason}"
         return ""
 
     def _silences(self, attempts: Sequence[Attempt]) -> Iterator[tuple[int, float]]:
-        """Yield each period without a successful write that exceeds the limit, and begins at a success or at a repair."""
+        """Yield each period without a successful write that exceeds the limit. It begins at a success, a fault or a repair."""
+        changes_ns = [at_ns for fault in self._faults for at_ns in (fault.start_ns, fault.end_ns + 1)]
         successes_ns = sorted(each.end_ns for each in attempts if each.is_write and each.operation.is_ok)
         first_ns = attempts[0].operation.start if attempts else 0
         for served_ns, next_served_ns in pairwise([first_ns, *successes_ns, math.inf]):
             if next_served_ns - served_ns <= self._limit_ns:
                 continue
-            repairs_ns = [fault.end_ns + 1 for fault in self._faults if served_ns <= fault.end_ns < next_served_ns]
-            for since_ns in sorted([int(served_ns), *repairs_ns]):
+            for since_ns in sorted([int(served_ns), *[at_ns for at_ns in changes_ns if served_ns < at_ns]]):
                 if next_served_ns - since_ns > self._limit_ns:
                     yield since_ns, next_served_ns
 

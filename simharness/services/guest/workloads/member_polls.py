@@ -116,12 +116,10 @@ class MemberPolls:
         return self._try_is_leader()
 
     def _try_preset(self) -> None:
-        """Do without a preset that cannot reach its servers, as if they need TLS or a password."""
-        if self._ask_until_answered(_PRESET_SECONDS):
+        """Do without a preset that reaches none of its servers, as if they need TLS or a password."""
+        self._ask_until_answered(_PRESET_SECONDS)
+        if not self._latest:
             self._status_connections = []
-            self._latest.clear()
-            self._claims.clear()
-            self._rules.judged.clear()
 
     def _ask_until_answered(self, seconds: float) -> dict[str, NoResultError]:
         """Return the last error of each member that has not answered in time."""

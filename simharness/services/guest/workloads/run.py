@@ -269,7 +269,7 @@ class WorkloadRun:
             if self._polls.names_leader:
                 faults.expect_named_leader()
         if self._settings.available is not None:
-            # Clients that wait any longer would hide an outage, and a write that is merely slow must not count as one.
+            # Longer timeouts would hide an outage, and the shorter ones of the pace would turn a slow write into one.
             self._set_timeouts(min(self._timeout_seconds, self._settings.available.seconds))
         elif pace.timeout_ns and self._settings.timeout_seconds is None:
             self._set_timeouts(min(self._timeout_seconds, pace.timeout_ns / NS_PER_S))

@@ -121,11 +121,13 @@ class StatusRules:
 
     def disagreement(self, latest: Sequence[Operation]) -> Violation | None:
         """Return a violation unless each group has one leader, which all its members know."""
+        members = {poll.member for poll in latest}
         for group, polls in _by_group(latest).items():
             if (group, "is_leader") in self._fields or (group, "follows") in self._fields:
                 views = {poll.member: poll.member if poll.result.is_leader else poll.result.follows for poll in polls}
                 leaders = set(filter(None, views.values()))
                 is_denied = any(poll.member in leaders and poll.result.is_leader is False for poll in polls)
+                is_denied |= any(leader in members and leader not in views for leader in leaders)
                 is_unknown = (group, "follows") in self._fields and None in views.values()
                 if len(leaders) != 1 or is_denied or is_unknown:
                     note = f"the members{_in_group(polls[0])} do not agree on a leader: "
@@ -151,6 +153,7 @@ class StatusRules:
 def lost_group(first: Mapping[str, Sequence[Operation]], latest: Mapping[str, Sequence[Operation]]) -> Violation | None:
     """Return a violation if a member has dropped out of a group, unless it has moved or another has taken its place.
 
+    A whole group may end, as when shards merge, but each member must keep one.
     The arguments have the answer of each member before the faults, and in the end.
     """
     before = _by_group(poll for member in latest for poll in first.get(member, ()))
@@ -161,9 +164,14 @@ def lost_group(first: Mapping[str, Sequence[Operation]], latest: Mapping[str, Se
         for earlier in before[group]:
             member = str(earlier.member)
             if len(latest[member]) < len(first[member]) and all(poll.member != member for poll in polls):
-                note = f"{member} no longer reports a status{_in_group(earlier)}"
-                return Violation(Rule.CAUGHT_UP, note, [earlier, *polls])
-    return None
+                return _dropped_out(earlier, polls)
+    emptied = [first[member][0] for member in latest if first.get(member) and not latest[member]]
+    return _dropped_out(emptied[0], ()) if emptied else None
+
+
+def _dropped_out(earlier: Operation, others: Sequence[Operation]) -> Violation:
+    note = f"{earlier.member} no longer reports a status{_in_group(earlier)}"
+    return Violation(Rule.CAUGHT_UP, note, [earlier, *others])
 
 
 def _by_group(polls: Iterable[Operation]) -> dict[str, list[Operation]]:

@@ -5,7 +5,7 @@ After a compaction, a subscriber has a *gap*: positions whose events it cannot g
 """
 
 import random
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from itertools import combinations
 from typing import Any, NamedTuple
 
@@ -101,9 +101,9 @@ class Watch(Workload):
         violations += [_miss(changes, stream, streams.values()) for stream in streams.values()]
         if (judgement := next((each for each in violations if each is not None), None)) is not None:
             return judgement
-        if any(stream.gaps for stream in streams.values()) and not any(stream.events for stream in streams.values()):
+        if _are_mostly_gaps(changes, streams.values()):
             next_step = "Return `(position, None)` only for events that are gone"
-            return Judgement("Inconclusive", "the subscribers got only gaps", next_step=next_step, is_vacuous=True)
+            return Judgement("Inconclusive", "the subscribers got mostly gaps", next_step=next_step, is_vacuous=True)
         return Judgement("Pass", f"{len(streams)} subscribers see all acknowledged writes in one order")
 
 
@@ -131,6 +131,16 @@ def _streams(history: Iterable[Operation]) -> dict[Hashable, _Stream]:
                 stream.events.append(_Event(position, value, watch))
             after = position
     return streams
+
+
+def _are_mostly_gaps(changes: Mapping[int, Operation], streams: Collection[_Stream]) -> bool:
+    """Tell whether no subscriber has got past a gap, and most acknowledged changes have reached none."""
+    gaps = [(gap, stream) for stream in streams for gap in stream.gaps]
+    if not gaps or any(event.position > gap.last for gap, stream in gaps for event in stream.events):
+        return False
+    seen = {event.value for stream in streams for event in stream.events}
+    acknowledged = {value for value, change in changes.items() if change.is_ok}
+    return not seen or len(acknowledged - seen) > len(seen)
 
 
 def _name_of(value: int) -> str:
