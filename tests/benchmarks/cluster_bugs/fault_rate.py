@@ -19,7 +19,10 @@ SYSTEMS: Final = {
     "etcd": (HERE / "project/test_etcd.py", _ETCD),
     "etcd_deletes": (HERE / "project/test_etcd_deletes.py::test_register", _ETCD),
     "etcd_watch": (HERE / "project/test_etcd_deletes.py::test_watch", _ETCD),
-    "mongodb": (HERE / "project/test_mongodb_set.py", Version("8.3.7", conda=("mongodb=8.3.7",), pip=("pymongo",))),
+    "mongodb": (
+        ROOT / "properties/real/mongodb/test_mongodb_set.py",
+        Version("8.3.7", conda=("mongodb=8.3.7",), pip=("pymongo",)),
+    ),
     "redis": (
         ROOT / "properties/real/redis/test_redis_cluster.py",
         Version("Debian's", pip=("redis",), debian=("redis-server",)),

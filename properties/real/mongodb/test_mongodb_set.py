@@ -23,4 +23,5 @@ class Documents:
 
 @sim.test(sim.system(db=sim.mongodb(replicas=3)))
 def test_set(world):
+    """A majority write survives a failover: https://www.mongodb.com/docs/manual/core/replica-set-rollbacks/"""
     world.check_workload(sim.workloads.Set(), Documents)
