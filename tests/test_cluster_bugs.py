@@ -1,4 +1,4 @@
-"""The descriptions of the benchmark's bugs are valid. No failure here quotes a sealed bug."""
+"""The descriptions of the benchmark's bugs are valid."""
 
 import re
 

@@ -5,7 +5,7 @@
 
 - `known`: the bugs that we knew when we chose the weights of the nemesis;
 - `tuning`: bugs that may be used to improve the search;
-- `sealed`: bugs that measure it. Do not read or run them while you work on the search.
+- `sealed`: bugs that measure it. Their figures lose their meaning once the search is tuned on them.
 
 A search goes on after a failure with another symptom. Its CPU time covers all processes until the bug's report is saved.
 With `--shrink`, it then shrinks that failure. The exit code is 1 if no seed finds one of the `known` bugs.

@@ -17,7 +17,7 @@ def agent(config, **options):
 
 
 def servers():
-    return agent("nomad_server.hcl", replicas=3)
+    return agent("nomad_server.hcl", replicas=3, max_busy_calls=500_000)  # a leader makes 7,000 calls a second
 
 
 def worker():

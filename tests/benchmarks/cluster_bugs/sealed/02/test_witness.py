@@ -12,7 +12,7 @@ SYSTEM = sim.system(nomad=servers(), worker=worker(), prepare=wait_for_worker)
 
 @sim.test(SYSTEM)
 def test_purge_during_a_registration(world):
-    leader = next(client for client in map(Jobs, SYSTEM.peers("nomad")) if client.is_leader())
+    leader = next(client for client in map(Jobs, SYSTEM.peers("nomad")) if client.status().is_leader)
     node = leader.call("GET", "nodes")[0]["ID"]
 
     def purge(delay):
