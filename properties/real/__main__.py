@@ -54,7 +54,8 @@ def replay(entry: Entry) -> int:
 def search(entry: Entry) -> int:
     """Check that the tests find only the failures that their markers expect. Return the number of tests."""
     venv = install(entry)
-    return run_pytest(venv, "search", entry, *["--sim-all-faults"] * entry.all_faults, *entry.tests)
+    options = ["--sim-all-faults"] if entry.all_faults else []
+    return run_pytest(venv, "search", entry, *options, *entry.tests)
 
 
 def confirm(entry: Entry) -> int:

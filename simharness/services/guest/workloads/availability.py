@@ -69,11 +69,12 @@ class AvailabilityJudge:
         self._members = members
         self._expendable = expendable
         self._faults = faults
+        self._changes_ns = [at_ns for fault in faults for at_ns in (fault.start_ns, fault.end_ns + 1)]
+        """The instants at which a fault begins or has ended."""
 
     def has_applied(self, from_ns: int, until_ns: int) -> bool:
         """Tell whether an outage to which the claim applies has outlasted its limit, while the clients worked."""
-        instants_ns = [from_ns, *[at_ns for fault in self._faults for at_ns in (fault.start_ns, fault.end_ns + 1)]]
-        for start_ns in instants_ns:
+        for start_ns in [from_ns, *self._changes_ns]:
             end_ns = start_ns + self._limit_ns
             has_outage = any(fault.start_ns <= start_ns and end_ns <= fault.end_ns for fault in self._faults)
             if has_outage and from_ns <= start_ns and end_ns <= until_ns and self._healthy(start_ns, end_ns):
@@ -84,7 +85,7 @@ class AvailabilityJudge:
         """Return a `Fail` for the first time without a write that is too long. `attempts` are in the order of their start."""
         for since_ns, served_ns in self._silences(attempts):
             if any(since_ns < fault.start_ns <= since_ns + self._limit_ns for fault in self._faults):
-                continue  # each fault may need a failover of its own
+                continue  # each fault may need another failover
             failures = [each for each in attempts if not each.operation.is_ok and each.end_ns < served_ns]
             if (judgement := self._violation_since(since_ns, failures)) is not None:
                 return judgement
@@ -101,13 +102,12 @@ class AvailabilityJudge:
 
     def _silences(self, attempts: Sequence[Attempt]) -> Iterator[tuple[int, float]]:
         """Yield each period without a successful write that exceeds the limit. It begins at a success, a fault or a repair."""
-        changes_ns = [at_ns for fault in self._faults for at_ns in (fault.start_ns, fault.end_ns + 1)]
         successes_ns = sorted(each.end_ns for each in attempts if each.is_write and each.operation.is_ok)
         first_ns = attempts[0].operation.start if attempts else 0
         for served_ns, next_served_ns in pairwise([first_ns, *successes_ns, math.inf]):
             if next_served_ns - served_ns <= self._limit_ns:
                 continue
-            for since_ns in sorted([int(served_ns), *[at_ns for at_ns in changes_ns if served_ns < at_ns]]):
+            for since_ns in sorted([int(served_ns), *[at_ns for at_ns in self._changes_ns if served_ns < at_ns]]):
                 if next_served_ns - since_ns > self._limit_ns:
                     yield since_ns, next_served_ns
 
