@@ -20,6 +20,18 @@ class ArgumentParser(argparse.ArgumentParser):
     def __init__(self, **options: Any) -> None:
         # Without a width, argparse imports shutil and three compression libraries at each start.
         super().__init__(**options, formatter_class=partial(argparse.HelpFormatter, width=80))
+        self.option_with_words = ""
+        """If the option with this `dest` is given, all that follows `--` goes to `args.words`, and is not parsed."""
+
+    def parse_known_args(self, args: Any = None, namespace: Any = None) -> tuple[Any, list[str]]:
+        """Parse the arguments, apart from the words of `option_with_words`."""
+        if self.option_with_words and "--" in args:
+            dashes = args.index("--")
+            if getattr(super().parse_known_args(args[:dashes])[0], self.option_with_words) is not None:
+                namespace, unknown = super().parse_known_args(args[:dashes], namespace)
+                namespace.words = args[dashes + 1 :]
+                return namespace, unknown
+        return super().parse_known_args(args, namespace)
 
     def error(self, message: str) -> NoReturn:
         """Raise `UsageError`, naming the option if argparse's message has the form `argument NAME: ...`."""

@@ -126,13 +126,13 @@ def print_json_report(runs: Sequence["FileRun"]) -> None:
 # Preparing the runs
 
 
-def load_files(args: argparse.Namespace, kinds: Kinds) -> list[Loaded]:
+def load_files(args: argparse.Namespace, kinds: Kinds, *, is_quiet: bool = False) -> list[Loaded]:
     """Load every file; report the mistakes of all files together."""
     overrides = Overrides.parse(args.bug, args.option)
     loaded: list[Loaded] = []
     problems: list[Problem] = []
     for file in args.files:
-        _check_requirements(file, is_quiet=args.json)
+        _check_requirements(file, is_quiet=is_quiet or args.json)
         try:
             loaded.append(load(file, kinds, seed=args.seed, reconfigure=overrides.reconfigure))
         except ScenarioError as error:

@@ -1,4 +1,4 @@
-"""What `simharness run` offers for real processes: their output, a debugger, and scenarios without a file.
+"""What `simharness run` offers for real processes: their output, ways to debug them, and scenarios without a file.
 
 Given `--program`, or a command after `--`, the command generates a scenario in which every peer
 (simulated machine) runs that code. Every `simharness run` imports this module, so it imports little.
@@ -51,7 +51,7 @@ class _GeneratedScenario(NamedTuple):
     text: str
 
 
-def add_options(parser: argparse.ArgumentParser) -> None:
+def add_options(parser: arguments.ArgumentParser) -> None:
     """Add the arguments of the command."""
     parser.add_argument(
         "files", nargs="*", metavar="FILE", help="scenario file; after --, an executable or the arguments of --program"
@@ -73,10 +73,17 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--debug", metavar="PEER", help="open pdb in this peer's Python code")
     parser.add_argument(
+        "--exec", metavar="PEER", help="run the command after -- on this peer, or else open a shell there"
+    )
+    parser.option_with_words = "exec"
+    parser.set_defaults(words=())
+    parser.add_argument("--export", nargs=2, metavar=("PEER", "DIR"), help="copy this peer's files to a new directory")
+    parser.add_argument("--stacks", metavar="PEER", help="print the stacks of this peer's threads")
+    parser.add_argument(
         "--at",
-        type=arguments.small_count,
+        type=arguments.seconds,
         metavar="SECONDS",
-        help="virtual time at which --debug stops (default: the start)",
+        help="virtual time for --exec, --export and --stacks (default: the end), or for --debug (default: the start)",
     )
     parser.add_argument(
         "--trace-calls", metavar="PEER", help="print the system calls of this peer's executable to stderr"
@@ -88,6 +95,10 @@ def add_options(parser: argparse.ArgumentParser) -> None:
 def run(args: argparse.Namespace) -> int:
     """Run every scenario, and return the worst exit code."""
     kinds = Kinds()
+    if any(option is not None for option in (args.exec, args.export, args.stacks)):
+        from simharness.processes.commands.look_inside import look_inside  # noqa: PLC0415  # slow to import
+
+        return look_inside(args, kinds)
     generated = None
     words = args.files
     if args.program is not None or _has_command(args):
@@ -111,7 +122,8 @@ def run(args: argparse.Namespace) -> int:
     if args.json:
         run_command.print_json_report(runs)
     elif debug_state.line is not None:  # reset to None when the debugger opens
-        print(f"note         no debugger opened: the program of {args.debug} did nothing after {args.at or 0} s")
+        time = formatting.exact_seconds(args.at or 0)
+        print(f"note         no debugger opened: the program of {args.debug} did nothing after {time}")
     return code
 
 
@@ -160,7 +172,7 @@ def _debugger_stop(args: argparse.Namespace, loaded: list[Loaded]) -> LineStop |
     """Return where `--debug` opens a debugger."""
     if args.debug is None:
         if args.at is not None:
-            raise UsageError("--at", "needs --debug")
+            raise UsageError("--at", "needs --exec, --export, --stacks or --debug")
         return None
     from simharness.processes.executable.kind import KIND  # noqa: PLC0415  # slow to import, and few runs have programs
 
@@ -172,8 +184,8 @@ def _debugger_stop(args: argparse.Namespace, loaded: list[Loaded]) -> LineStop |
                 eligible_peers.append(peer.id)
     if args.debug not in eligible_peers:
         rule = f"must name a peer that runs Python: {', '.join(eligible_peers) or 'there is none'}"
-        raise UsageError("--debug", f"{rule}. For another executable, use --trace-calls")
-    return LineStop(args.debug, (args.at or 0) * NS_PER_S)
+        raise UsageError("--debug", f"{rule}. For another executable, use --exec, --stacks or --trace-calls")
+    return LineStop(args.debug, args.at or 0)
 
 
 def _set_call_trace(args: argparse.Namespace, loaded: list[Loaded]) -> None:

@@ -47,6 +47,8 @@ class ColdRun(TracerClient):
             self._running[message.disk] = message
             if message.volumes:
                 message = replace(message, volume_disk=self._tracer_number(_VOLUME_DISK))
+            if message.debugged_disk is not None:
+                message = replace(message, debugged_disk=self._tracer_number(message.debugged_disk))
             if self._connection is self._root:
                 message = replace(message, unused_disks=self._root.take_unused_disks())
         elif isinstance(message, Stop):

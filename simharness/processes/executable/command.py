@@ -180,7 +180,7 @@ def template_for(program: str, config: Mapping[str, Any], python: PythonStart | 
         imports = () if config.get(SHARES_IMPORTS) is False else (*shared.names, *config["preload"])
     directory = directory_of(config)
     return Template(
-        visible=_visible_entries((*installed, os.path.realpath(sys.prefix), directory)),
+        visible=visible_entries((*installed, os.path.realpath(sys.prefix), directory)),
         writable=tuple([os.path.realpath(path) for path in config["writable"]]),
         project=project_directories(config),
         # The threads of a snapshot's copy would lack their rseq registration, which glibc does not allow.
@@ -230,7 +230,7 @@ def command_server(port: int, commands: Mapping[str, Sequence[str]], env: Mappin
     )
 
 
-def _visible_entries(paths: Iterable[str]) -> tuple[str, ...]:
+def visible_entries(paths: Iterable[str]) -> tuple[str, ...]:
     """Return the top-level entries of `/tmp` and the other `VOLATILE` directories that contain these paths.
 
     Each peer has private versions of those directories, which would otherwise hide the real entries.

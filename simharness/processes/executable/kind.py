@@ -12,6 +12,7 @@ is the engine's side. It has objects with three lifetimes:
 import os
 import signal
 from collections.abc import Iterator, Mapping, Sequence
+from copy import copy
 from itertools import chain
 from pathlib import Path
 from typing import Any, Final, Literal
@@ -42,8 +43,9 @@ from simharness.processes.shared.program_events import EXECUTABLE_KIND, PROGRAM_
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.processes.shared.table_changes import SqliteReply
 from simharness.processes.tracer.shared import site_hook
+from simharness.processes.tracer.shared.client import TracerRequest
 from simharness.processes.tracer.shared.installed import is_this_python
-from simharness.processes.tracer.shared.protocol import AskSqlite, Boot, DiskPowerCut, Image, Reply, Stop, Turn
+from simharness.processes.tracer.shared.protocol import AskSqlite, Boot, DiskPowerCut, Examine, Image, Reply, Stop, Turn
 from simharness.processes.tracer.shared.unshared_imports import MANY_MODULES, StartCost
 from simharness.simulator.disk.interface import Disk
 from simharness.simulator.hosts.host import Host, HostContext
@@ -181,9 +183,9 @@ class ExecutableHost(ProcessHost):
         boot = _build_boot_request(context, context.config["command"], peer.image, peer_ids)
         self._boot_request = _with_command_server(context, boot)
 
-    def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
+    def _boot_at(self, now_ns: int, boot_ns: int, seed: int) -> Boot:
         cut = None if self.has_new_disk else self._power_cut
-        start = msgspec.structs.replace(
+        return msgspec.structs.replace(
             self._boot_request,
             disk=self._peer.disk,
             seed=seed,
@@ -198,6 +200,9 @@ class ExecutableHost(ProcessHost):
             debug_at_ns=self._debug_at_ns(),
             forwarded_ports=self._context.config.get("forwarded_ports", {}),
         )
+
+    def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
+        start = self._boot_at(now_ns, boot_ns, seed)
         self._note_sources(chain([start.program], command.sources_of(self._context.config["files"])))
         end = self._ask(start, None, now_ns)
         if end.error:
@@ -224,11 +229,52 @@ class ExecutableHost(ProcessHost):
     def read_sqlite(self, since: int | None) -> SqliteReply:
         """Answer `ReadSqlite`, even while the peer is down."""
         request = AskSqlite(self._peer.disk, since, self._boot_request.template.writable, self._boot_request.directory)
-        reply = self._reply_to(request, None, self._now_ns)
+        reply = self.send(request)
         assert reply.sqlite is not None
         return reply.sqlite
 
-    def _reply_to(self, request: Boot | Turn | AskSqlite, before_change: BeforeChange | None, now_ns: int) -> Reply:
+    def log_files(self) -> Mapping[str, Sequence[str]]:
+        """Return the last lines of the files that seem to be logs, by path, unless the machine is off."""
+        logs = self.send(Examine(self._peer.disk, "log_files")).log_files if self._is_running else ()
+        return {log.path: log.last_lines for log in logs}
+
+    def debug_request(self, now_ns: int, *, is_dead: bool) -> Boot:
+        """Return a `Boot` for the peer's disk, without a command. If the peer is dead, it has the damage of its next start."""
+        context = self._context
+        boot_ns = self._boots.boot_ns or 0
+        if is_dead:
+            next_peer = copy(self._peer)
+            next_peer.boots = copy(self._boots)
+            next_context = msgspec.structs.replace(context, instance=context.instance + 1)
+            start = ExecutableHost(next_context, next_peer, traces_calls=False)._boot_at(now_ns, boot_ns, 0)  # noqa: SLF001  # its own class
+        else:
+            start = self._boot_at(now_ns, boot_ns, 0)
+            start = msgspec.structs.replace(start, is_rebooted=False, power_cut=None, corruptions=())
+        # The copies of this template only execute a program, and may write to no real path.
+        template = command.template_for(start.program, context.config, None)
+        return msgspec.structs.replace(
+            start,
+            debugged_disk=start.disk,
+            template=msgspec.structs.replace(template, writable=(), visible=(*template.visible, *template.writable)),
+            command=(),
+            python=None,
+            children=(),
+            sidecar=None,
+            has_new_disk=False,
+            records_origins=False,
+        )
+
+    @property
+    def wall_offset_ns(self) -> int:
+        """How far the machine's wall clock is ahead of the engine's time."""
+        clock = self._context.clock
+        return clock.wall_ns - clock.now_ns
+
+    def send(self, request: TracerRequest) -> Reply:
+        """Send a request outside of a turn."""
+        return self._reply_to(request, None, self._now_ns)
+
+    def _reply_to(self, request: TracerRequest, before_change: BeforeChange | None, now_ns: int) -> Reply:
         try:
             return self._peer.run.ask(request, before_change, self._answer_debugger)
         except ReplyDiffersError as error:

@@ -30,13 +30,13 @@ def answer_debugger(request: DebuggerRequest, peer: str, now_ns: int) -> Debugge
     state = current_debugging()
     if request.action == "prompt":
         start = real_seconds()
-        with _user_terminal(state):
-            line = _read_line(request.text)
+        with user_terminal(state):
+            line = read_line(request.text)
         state.waited_ms += int((real_seconds() - start) * 1000)
         return DebuggerAnswer(is_open=True, line=line)
     if request.action in {"resume", "quit"}:
         state.is_at_error = False
-        with _user_terminal(state):
+        with user_terminal(state):
             sys.stdout.write(without_controls(request.text))
         if request.action == "quit":
             raise DebuggerQuit
@@ -48,7 +48,7 @@ def answer_debugger(request: DebuggerRequest, peer: str, now_ns: int) -> Debugge
 
 
 def _open_session(state: Debugging, request: DebuggerRequest, peer: str, now_ns: int) -> None:
-    with _user_terminal(state):
+    with user_terminal(state):
         if sys.stdin is None or not sys.stdin.isatty():
             cause = f"the breakpoint at {request.text}" if request.action == "at_breakpoint" else "the debugger"
             raise NoTerminal(
@@ -80,7 +80,7 @@ def _take_stop(state: Debugging, request: DebuggerRequest, peer: str) -> bool:
 
 
 @contextmanager
-def _user_terminal(state: Debugging) -> Iterator[None]:
+def user_terminal(state: Debugging) -> Iterator[None]:
     """Connect `sys.stdin` and `sys.stdout` to the user's terminal for the duration of the block."""
     with ExitStack() as stack:
         for release_terminal in state.around_terminal:
@@ -101,8 +101,8 @@ def _cancel_line(*_: object) -> NoReturn:
     raise _LineCancelledError
 
 
-def _read_line(output: str) -> str:
-    """Print pdb's output, whose last line is the prompt. Return the next command, or "" after Ctrl-D."""
+def read_line(output: str) -> str:
+    """Print some output, whose last line is the prompt. Return the next command, or "" after Ctrl-D."""
     with suppress(ImportError):
         import readline  # noqa: F401, PLC0415  # it gives `input` a history; its import changes the terminal
     text, line_break, prompt = without_controls(output).rpartition("\n")

@@ -31,6 +31,7 @@ _REPLICA_SUFFIX: Final = re.compile(r"(?<=.)-[0-9]+$")
 _MULTICAST_FIRST_BYTES: Final = range(224, 240)
 _FIRST_ADDRESS: Final = 10 << 24
 _ADDRESS_COUNT: Final = 1 << 24
+_MAX_UNKNOWN: Final = 8
 
 
 class HostNames:
@@ -40,6 +41,8 @@ class HostNames:
         self.address_of: dict[str, str] = {}
         self.peer_at: dict[str, str] = {}
         self._lookup_counts: Counter[str] = Counter()
+        self.unknown: tuple[str, ...] = ()
+        """The first few names that `note_unknown` has got."""
         for peer in sorted(peers):
             number = int.from_bytes(hashlib.sha256(peer.encode()).digest()[:3], "big")
             # Skip collisions, and addresses that end in .0 or .255.
@@ -58,6 +61,11 @@ class HostNames:
         first = self._lookup_counts[host] % (len(addresses) or 1)
         self._lookup_counts[host] += 1
         return addresses[first:] + addresses[:first]
+
+    def note_unknown(self, host: str) -> None:
+        """Remember that a lookup has found no such name. That may explain a failed start."""
+        if host not in self.unknown and len(self.unknown) < _MAX_UNKNOWN:
+            self.unknown += (host,)
 
     def knows(self, host: str) -> bool:
         """Tell whether a name has an address."""

@@ -151,7 +151,7 @@ class CommandOutcome:
         """Record the panics that no exit has followed."""
         now_ns = self._machine.scheduler.now_ns
         for process in self._machine.processes.alive:
-            crash = process.error_output.crash
+            crash = None if process.is_debug_command else process.error_output.crash
             if crash and (is_last_turn or now_ns > crash.at_ns + _EXIT_DELAY_NS):
                 self._report_panic(process)
 

@@ -128,8 +128,8 @@ class FileSystem:
         self._mounts = _prefix_pattern(machine.start.mounts)
         self._volumes = machine.volumes
         self._volume_paths = _prefix_pattern(machine.start.volumes)
-        self._visible = _prefix_pattern((*template.visible, *template.writable))
-        self._writable = (self._disk_root, self._volatile_root, *machine.streams, *template.writable)
+        self.show_real_paths(template.visible)
+        self._writable = (self._disk_root, self._volatile_root, *machine.streams)
         if self._volumes:
             self._writable += (self._volumes.root,)
         root = machine.start.directory
@@ -161,6 +161,10 @@ class FileSystem:
         """Whether a guest has mapped a file of the disk with `MAP_SHARED`."""
         self._new_socket = ""
         """The real path of the socket being bound, between `socket_path` and `note_bound`."""
+
+    def show_real_paths(self, paths: tuple[str, ...]) -> None:
+        """Choose the real paths that stay visible below `/tmp` and the like. The writable ones always do."""
+        self._visible = _prefix_pattern((*paths, *self._machine.start.template.writable))
 
     @property
     def has_fifos(self) -> bool:
@@ -346,6 +350,8 @@ class FileSystem:
             raise failure(errno.EBUSY)
         is_write = thread.call_name in {"open", "openat", "creat", "truncate"}
         if is_write and not location.is_private and self._is_open(path):
+            if thread.process.is_debug_command:
+                raise failure(errno.EROFS)
             objection = _OPEN_ORIGINAL.format(name=posixpath.relpath(path, self.overlay.root))
             raise EscapeError(f"the system call {thread.call_name} of {thread.process.name}", objection)
         self.overlay.copy(path)
@@ -407,9 +413,12 @@ class FileSystem:
             return target
         # The C library names another thread by writing to its `comm`.
         comm_files = [f"/proc/{other.tid}/comm" for other in thread.process.threads] if real.endswith("/comm") else []
-        access = WriteAccess(thread.tid, (*self._writable, *comm_files))
+        real_paths = () if thread.process.is_debug_command else self._machine.start.template.writable
+        access = WriteAccess(thread.tid, (*self._writable, *real_paths, *comm_files))
         target = access.resolve(real, follow=change is Change.CONTENT)
         if objection := access.objection_to_resolved(target, change):
+            if thread.process.is_debug_command:
+                raise failure(errno.EROFS)
             if need and (refusal := refusal_of(real, target, need, self._machine.start.template.project)):
                 self._refuse(refusal)
             call = f"the system call {thread.call_name}" + (f"({path!r})" if path else "")

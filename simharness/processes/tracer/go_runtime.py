@@ -25,7 +25,7 @@ from simharness.processes.tracer.abi.native import ARGUMENTS, INSTRUCTION, STACK
 from simharness.processes.tracer.symbols import has_section
 from simharness.processes.tracer.threads import Thread, Wait, Waiting
 
-_GO_SECTION: Final = ".go.buildinfo"
+GO_SECTION: Final = ".go.buildinfo"
 """Every program of Go 1.13 or later has this section, even if it is stripped."""
 _FIRST_SLEEP_NS: Final = 20_000
 _GO_SLICE_NS: Final = 10_000_000
@@ -44,7 +44,7 @@ def detect_monitor(thread: Thread, duration_ns: int) -> None:
     process = thread.process
     if duration_ns == _FIRST_SLEEP_NS and not process.is_checked_for_go:
         process.is_checked_for_go = True
-        if has_section(Path(f"/proc/{thread.tid}/exe"), _GO_SECTION):  # this opens even a deleted file
+        if has_section(Path(f"/proc/{thread.tid}/exe"), GO_SECTION):  # this opens even a deleted file
             process.go_monitor = thread
 
 

@@ -108,5 +108,6 @@ class NameServer:
             labels = [bytes([len(label)]) + label for label in peer.encode().split(b".")]
             return [b"".join(labels) + b"\0"] if record_type == _TYPE_PTR else []
         if is_address(name) or not names.knows(name):
+            names.note_unknown(name)
             return None
         return [*map(pack_address, names.resolve(name))] if record_type == _TYPE_A else []

@@ -36,7 +36,10 @@ class GuestOutput:
 
     def write(self, thread: Thread, descriptor: int, stream: str, data: bytes) -> None:
         """Record what a thread writes to one of the machine's streams."""
-        if stream == SDK_STREAM:
+        if thread.process.is_debug_command:
+            if stream != SDK_STREAM:
+                thread.machine.debug_commands.write(stream, data)
+        elif stream == SDK_STREAM:
             self._sdk_output.write((thread.process.id, descriptor), data)
         else:
             self.print(stream, data, is_muted=thread.is_muted)

@@ -115,7 +115,7 @@ class PythonGuests:
 
     def start_warm_if_possible(self, thread: Thread, path: str) -> None:
         """Replace the program that `execve` has just loaded from `path` with a copy of the template, if that can run it."""
-        wanted = warm_exec.describe(thread, path)
+        wanted = None if thread.process.is_debug_command else warm_exec.describe(thread, path)
         if wanted is not None and self._shared.copy_template_over(thread):
             thread.process.warm_exec = wanted
 
@@ -164,6 +164,8 @@ class PythonGuests:
 
     def event(self, thread: Thread, kind: str, fields: dict[str, Any], even_if_closed: bool) -> None:
         """Request: record an event."""
+        if thread.process.is_debug_command:
+            return
         is_finding = self.inspections.may_use_closed_log(thread)
         self._machine.log.record(kind, fields, even_if_closed=even_if_closed or is_finding)
 
@@ -238,7 +240,7 @@ def _become_ready(thread: Thread) -> None:
 
 def _describe_start(thread: Thread) -> dict[str, Any]:
     """Return the settings that a guest needs to run the peer's command."""
-    start = thread.machine.start
+    start = thread.machine.debug_commands.start if thread.process.is_debug_command else thread.machine.start
     names = ("program", "command", "env", "project_packages", "tolerate", "outage_errors", "stop_signal", "debug_at_ns")
     fields = {name: getattr(start, name) for name in names}
     fields["records_origins"] = start.records_origins

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from heapq import heappop, heappush
 from itertools import count
-from typing import Final, Literal, cast
+from typing import Any, Final, Literal, cast
 
 from simharness.simulator.disk.interface import DISK_FAULT_ERRORS, CrashableDisk
 from simharness.simulator.engine.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink, Termination
@@ -26,6 +26,7 @@ from simharness.simulator.engine.peer_state import NEVER, PeerState
 from simharness.simulator.engine.queue import (
     DELIVER,
     END,
+    ENVELOPE,
     FAILED,
     MACHINE_FAULTS,
     MUTATE,
@@ -42,6 +43,7 @@ from simharness.simulator.engine.queue import (
     Tick,
     band,
     deliveries,
+    envelope_entry,
     mutations_in,
     start_entry,
 )
@@ -77,6 +79,8 @@ class Engine(FaultRuntime):
     1. `run_until(t)` stops before the first entry at time `t`.
     2. `inject` adds a mutation or a snapshot at `t` or later. Repeat these two steps as needed.
     3. `finish(end_ns)` ends the run. To abandon the run instead, call `close`.
+
+    A debugger sets `is_kept_open`. The end of the run then only makes `run_until` return early.
 
     The queue has two parts: the heap, and a deque that spares most ticks the cost of heap
     operations. Both are ordered by (time, sequence number), and the loop merges them.
@@ -136,6 +140,9 @@ class Engine(FaultRuntime):
         self._dispatches = 0
         self._dispatches_before_instant = 0
         self._termination: Termination | None = None
+        self.is_kept_open = False
+        self.passed_end_ns: int | None = None
+        """When the run would have ended, if it is kept open."""
         self._ticks: deque[Tick] = deque()
         self._last_tick_ns = 0  # of the tick last appended to `_ticks`; earlier ticks must use the heap
 
@@ -181,6 +188,14 @@ class Engine(FaultRuntime):
     def running_hosts(self) -> dict[str, Host]:
         """Return the unwrapped host of every peer that is not dead, by peer id."""
         return {peer.id: peer.bare_host for peer in self._peers.values() if not peer.dead}
+
+    def host_of(self, peer_id: str) -> Host:
+        """Return the latest unwrapped host of a peer, even if the peer is dead."""
+        return self._peers[peer_id].bare_host
+
+    def paused_until_ns(self, peer_id: str) -> int:
+        """Return when the latest pause of a peer ends."""
+        return self._peers[peer_id].paused_until_ns
 
     def dead_peers(self) -> tuple[str, ...]:
         """Return the killed peers that have not restarted, in id order."""
@@ -228,6 +243,11 @@ class Engine(FaultRuntime):
     def keep_off(self, peer_id: str, *, is_off: bool) -> None:
         """Set whether `PeerResurrect` mutations for this peer are ignored."""
         self._peers[peer_id].is_kept_off = is_off
+
+    def notify_at(self, peer_id: str, notice: Any, at_ns: int) -> None:
+        """Like `notify`, but at a later time."""
+        _, _, *operands = envelope_entry(self._peers[peer_id], notice, at_ns)
+        heappush(self._heap, (at_ns, self._next_sequence(), *operands))
 
     def end_now(self) -> None:
         """End the run as if the current time were its duration. Deliveries and timers still due now do not run."""
@@ -450,6 +470,8 @@ class Engine(FaultRuntime):
             elif operation == WAKE:
                 _, _, _, peer = entry
                 self._wake(peer)
+            elif operation == ENVELOPE:
+                self._release(entry)
             else:  # END
                 self._end("duration")
                 return
@@ -458,7 +480,12 @@ class Engine(FaultRuntime):
                 return
 
     def _end(self, reason: Literal["duration", "early"]) -> None:
-        """End the run now."""
+        """End the run now, unless it is kept open."""
+        if self.is_kept_open:
+            self._reached_ns = self._now_ns
+            if self.passed_end_ns is None:
+                self.passed_end_ns = self._now_ns
+            return
         for peer in self._sorted_peers:
             self._record_last_events(peer, is_killed=False)
         self._termination = Termination(reason=reason, at_ns=self._now_ns)

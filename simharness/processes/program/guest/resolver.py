@@ -61,6 +61,7 @@ def _resolve_host(host: str | bytes, family: int = real.AF_INET) -> list[str]:
         return [LOOPBACK6]
     addresses = KERNEL.stack.names.resolve(name.removeprefix(MAPPED_PREFIX))
     if not addresses:
+        KERNEL.stack.names.note_unknown(name)
         raise real.gaierror(real.EAI_NONAME, f"{_UNKNOWN_NAME}: {name!r} is neither a peer id nor an address")
     if not _is_numeric(name):
         _apply_dns_faults(name, addresses[0])

@@ -127,6 +127,7 @@ class Turns:
         self._arcs.clear()
         end.listening = self._stack.listening()
         end.refused_local_ports = self._stack.refused_local_ports
+        end.unknown_names = self._stack.names.unknown
         end.syncing_threads = tuple(SYNCS.waiting_threads)
         self._channel.send(end)
 

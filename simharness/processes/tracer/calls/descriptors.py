@@ -75,6 +75,7 @@ _RANDOM_DEVICES: Final = ("/dev/urandom", "/dev/random")
 _MAX_RANDOM_BYTES: Final = 1 << 25
 """Like Linux, return at most 32 MiB per call. See `getrandom(2)`."""
 _SIGNALFD: Final = "anon_inode:[signalfd]"
+_STANDARD_OUTPUT: Final = 1
 _STANDARD_ERROR: Final = 2
 _MAX_LOG_ENTRY_BYTES: Final = 2**17
 """Go cuts the stack of a handler's panic at half of this."""
@@ -302,6 +303,9 @@ def _send(
     machine = thread.machine
     if (virtual := machine.virtual_files.by_link.get(link)) is not None:
         return sockets.send(thread, descriptor, virtual, _gather(thread, buffers), flags, target, control)
+    if thread.process.stack_dump is not None and descriptor in (_STANDARD_OUTPUT, _STANDARD_ERROR):
+        thread.process.stack_dump += _gather(thread, buffers)
+        return _total_size(buffers)
     if descriptor == _STANDARD_ERROR and not thread.process.is_warm and thread.restarted is None:
         # A parent may collect this output, but a panic must still count. Our code in Python reports errors itself.
         thread.process.error_output.write(_gather(thread, buffers), machine.scheduler.now_ns)

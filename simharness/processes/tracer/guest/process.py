@@ -43,6 +43,7 @@ from simharness.processes.tracer.guest.guest_stalls import GuestStalls
 from simharness.processes.tracer.guest.guest_statements import GuestStatements
 from simharness.processes.tracer.shared.guest_script import (
     CALL_GUEST,
+    DUMP_ALL_THREADS,
     DUMP_GUEST,
     INTERRUPT_GUEST,
     LIBC,
@@ -116,6 +117,7 @@ class PythonProcess:
         # The tracer intercepts the writes of the stack dump. With `chain`, the handler then raises
         # the signal again, and that system call tells the tracer that the dump is complete.
         faulthandler.register(DUMP_GUEST, file=2, all_threads=False, chain=True)
+        faulthandler.register(DUMP_ALL_THREADS, file=2, all_threads=True)
         unmocked.protect_modules()
 
     def _configure(self, start: Mapping[str, Any]) -> None:

@@ -13,11 +13,20 @@ from simharness.processes.disk.disk_calls import BeforeChange, FileChange, Proce
 from simharness.processes.shared.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.shared.outside import KILL_ADVICE, require_space
 from simharness.processes.shared.process_protocol import DisconnectedError
-from simharness.processes.tracer.shared.protocol import AskPaths, AskSqlite, Boot, DiskAnswer, Reply, Stop, Turn
+from simharness.processes.tracer.shared.protocol import (
+    AskPaths,
+    AskSqlite,
+    Boot,
+    DiskAnswer,
+    Examine,
+    Reply,
+    Stop,
+    Turn,
+)
 from simharness.simulator.disk.interface import DiskFullError, PowerLostError, SyncFailedError
 from simharness.support.errors import OutsideError
 
-TracerRequest = Boot | Turn | Stop | AskPaths | AskSqlite
+TracerRequest = Boot | Turn | Stop | AskPaths | AskSqlite | Examine
 TracerMessage = TracerRequest | DiskAnswer | DebuggerAnswer
 
 

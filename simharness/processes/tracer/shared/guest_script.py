@@ -28,6 +28,8 @@ DUMP_GUEST = 61
 
 It needs no GIL, and also works inside C code.
 """
+DUMP_ALL_THREADS = 60
+"""Likewise for the stacks of all threads. The process then continues."""
 
 
 class ThreadState(NamedTuple):

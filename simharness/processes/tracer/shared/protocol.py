@@ -218,6 +218,13 @@ class Boot(_Message, frozen=True):
     volume_image: Image | None = None
     """The number and the image of the disk that stores all volumes of the run. Only a peer with `volumes` has them."""
     children: tuple[PythonChild, ...] = ()
+    debugged_disk: int | None = None
+    """If set, `command` is a debug command on this disk, and may be empty. See `debug_commands.py`.
+
+    If it equals `disk`, the command joins the running machine. Otherwise `disk` names a new machine without a network.
+    """
+    debug_visible: tuple[str, ...] = ()
+    """What that command needs in addition to `Template.visible`."""
 
 
 class Turn(_Message, frozen=True):
@@ -252,6 +259,38 @@ class AskSqlite(_Message, frozen=True):
     writable: tuple[str, ...] = ()
     directory: str = ""
     """The real directory whose changes go to the disk, if there is one."""
+
+
+class Examine(_Message, frozen=True):
+    """Asks about a running machine. The reply has the field that `what` names. `interrupt` kills its debug commands."""
+
+    disk: int
+    what: Literal["files", "log_files", "stacks", "interrupt"]
+
+
+class DiskEntry(_Message, frozen=True):
+    """A file, directory or link of a peer."""
+
+    path: bytes
+    """As the peer sees it."""
+    real: bytes
+    modified_ns: int
+
+
+class LogFile(_Message, frozen=True):
+    """The end of a text file that seems to be a log."""
+
+    path: str
+    last_lines: tuple[str, ...]
+
+
+class StackDump(_Message, frozen=True):
+    """Where the threads of one process wait."""
+
+    process: str
+    runtime: Literal["go", "jvm", "python", ""]
+    """The runtime that has written `text`. Without one, each line names the system call of a thread."""
+    text: str
 
 
 class Freeze(_Message, frozen=True):
@@ -302,6 +341,9 @@ class Reply(_Message, frozen=True):
     """The message of an `OutsideError`. The state of the tracer is then unknown."""
     unshared: tuple[UnsharedImport, ...] = ()
     """For a `Boot`: the imports that its template has given up."""
+    files: tuple[DiskEntry, ...] = ()
+    log_files: tuple[LogFile, ...] = ()
+    stacks: tuple[StackDump, ...] = ()
 
     @property
     def events(self) -> Sequence[dict[str, Any]]:

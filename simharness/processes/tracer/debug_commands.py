@@ -1,0 +1,66 @@
+"""The *debug commands* of a machine: the programs that a user starts with `simharness run --exec`.
+
+Like the sidecar, they are not part of the peer's command. They are not under test either, so their output and
+their exit status go to the user, and never into the run's events. They may change no real file.
+"""
+
+import os
+import signal
+from typing import TYPE_CHECKING, Final
+
+from simharness.processes.shared.process_protocol import CommandProgress
+from simharness.processes.tracer.calls import signals
+from simharness.processes.tracer.shared.protocol import Boot
+from simharness.processes.tracer.threads import Process
+
+if TYPE_CHECKING:
+    from simharness.processes.tracer.machine import ExecutableMachine
+
+_SHELL_SIGNAL_OFFSET: Final = 128
+
+
+class DebugCommands:
+    """Follows one command at a time. Its background processes may outlive it."""
+
+    start: Boot
+    """The request for the latest command."""
+
+    def __init__(self, machine: "ExecutableMachine") -> None:
+        self._machine = machine
+        self._main: Process | None = None
+        self._progress: CommandProgress | None = None
+        """None until the first command."""
+
+    def begin(self, start: Boot, process: Process) -> None:
+        """Take a new copy of a template, which is going to execute the command of `start`."""
+        self.start = start
+        self._main = process
+        self._progress = self._progress or CommandProgress([])
+        process.is_debug_command = process.belongs_to_sidecar = True
+        self._machine.files.show_real_paths((*self._machine.start.template.visible, *start.debug_visible))
+
+    def write(self, stream: str, data: bytes) -> None:
+        """Keep output for the user."""
+        assert self._progress is not None
+        self._progress.output.append((stream, data))
+
+    def process_ended(self, process: Process, status: int) -> None:
+        """Note the end of a process, given its `wait` status."""
+        assert self._progress is not None
+        if process is self._main:
+            code = os.waitstatus_to_exitcode(status)
+            self._progress.status = code if code >= 0 else _SHELL_SIGNAL_OFFSET - code
+            self._progress.has_executed = process.has_executed or code < 0
+
+    def take_progress(self) -> CommandProgress | None:
+        """Return what has happened since the last call."""
+        progress = self._progress
+        if progress is not None:
+            self._progress = CommandProgress([])
+        return progress
+
+    def interrupt(self) -> None:
+        """Kill all debug commands."""
+        for process in list(self._machine.processes.alive):
+            if process.is_debug_command and process.threads:
+                signals.send(process.threads[0], signal.SIGKILL)
