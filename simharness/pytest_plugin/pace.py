@@ -3,11 +3,12 @@
 from collections import deque
 from typing import Final, NamedTuple
 
-from simharness.search.result import SearchResult
+from simharness.search.result import MAX_LIST_SECONDS, SearchResult
 from simharness.support.child_process import real_seconds
 
 _MAX_SECONDS: Final = 90
 _MAX_MINUTES: Final = 120
+_MAX_HOURS: Final = 48
 """Longer times are shown in the next larger unit."""
 
 
@@ -37,7 +38,10 @@ class Pace:
         return stats.counts.examples - self._examples_before
 
     def describe_time_left(self, max_examples: int | None, stats: SearchResult) -> str:
-        """Return a phrase such as `about 40 s left, 12 min for the list`, or nothing before there is an estimate."""
+        """Return a phrase such as `about 40 s left, 12 min for the list`, or nothing before there is an estimate.
+
+        This also sets `stats.list_seconds`.
+        """
         now_s = real_seconds()
         examples = self.examples(stats)
         self._samples.append(_Sample(now_s, examples))
@@ -55,12 +59,13 @@ class Pace:
             search_s = (max_examples - examples) * example_s
         position = stats.list_progress()
         list_s = position.examples_left * example_s if position else 0
+        stats.list_seconds = round(list_s)
 
         ends_with_list = position is not None and position.ends_search
         if search_s is None or (ends_with_list and list_s < search_s):
             return f"about {_format_duration(list_s)} left" if list_s else ""
         text = f"about {_format_duration(search_s)} left"
-        if list_s:
+        if 0 < list_s <= MAX_LIST_SECONDS:
             text += f", about {_format_duration(list_s)} for the list"
         return text
 
@@ -69,4 +74,7 @@ def _format_duration(seconds: float) -> str:
     if seconds <= _MAX_SECONDS:
         return f"{max(1, round(seconds))} s"
     minutes = round(seconds / 60)
-    return f"{minutes} min" if minutes <= _MAX_MINUTES else f"{round(minutes / 60)} h"
+    if minutes <= _MAX_MINUTES:
+        return f"{minutes} min"
+    hours = round(minutes / 60)
+    return f"{hours} h" if hours <= _MAX_HOURS else f"{round(hours / 24)} days"

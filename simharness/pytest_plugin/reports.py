@@ -149,13 +149,20 @@ class Reports:
         self._latest: dict[_FailureId, Report] = {}
         self._drafts: dict[_FailureId, Path] = {}
 
-    def save(self, failure: Failure, *, may_run: bool = True) -> Report:
+    def save_final(self, failure: Failure) -> Report:
+        """Write the folder of a failure that will not change again. Except in a fix loop, further runs may examine it."""
+        examined = artefacts.with_saved_pass(failure, self._session)
+        if self._session.options.draws_pages and (examined.is_hang or examined.nearest_passes):
+            return self.save(examined, examines=True)
+        return self.save(failure)
+
+    def save(self, failure: Failure, *, may_run: bool = True, examines: bool = False) -> Report:
         """Write a failure's folder. Without `may_run`, omit the history, the page and the bundle."""
         failure_id = _FailureId.of(failure)
         directory = artefacts.path_of(failure, self._session)
         is_new_folder = not os.path.exists(directory)  # noqa: PTH110  # `Path.exists` can raise
         try:
-            report = self._write(failure, may_run=may_run)
+            report = self._write(failure, may_run=may_run, examines=examines)
         except OutsideError:  # only the extra run was disturbed, so the failure is still valid
             return self.save(failure, may_run=False)
         except RefusedError as error:
@@ -192,13 +199,13 @@ class Reports:
         with suppress(RefusedError):  # the report says if nothing can be written
             write_file(directory.joinpath(SMALLER_FILE), failure.toml().encode())
 
-    def _write(self, failure: Failure, *, may_run: bool) -> Report:
+    def _write(self, failure: Failure, *, may_run: bool, examines: bool) -> Report:
         """Write a failure's folder, reusing its page if possible."""
         session = self._session
         earlier = self._latest.get(_FailureId.of(failure))
         directory = artefacts.path_of(failure, session)
         display_path = folder(failure, session)
-        if artefacts.is_written(failure, session):
+        if artefacts.is_written(failure, session) and not examines:
             # Redrawing the page of a known failure would take most of a short session. A service test
             # must redraw it anyway, because its report is built from that run's history.
             is_service_test = failure.scenario.test is not None
@@ -208,7 +215,7 @@ class Reports:
                 artefacts.rewrite_report(failure, session, earlier.history)
                 directory.joinpath(SMALLER_FILE).unlink(missing_ok=True)
                 return earlier._replace(failure=failure)
-        history = artefacts.write_failure(failure, session, with_bundle=may_run)
+        history = artefacts.write_failure(failure, session, with_bundle=may_run, examines=examines)
         has_page = directory.joinpath(VIEW).exists()
         return Report(failure, f"written: {display_path}/", history, is_complete=may_run, has_page=has_page)
 

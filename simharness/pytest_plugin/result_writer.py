@@ -96,7 +96,7 @@ class ResultWriter:
         shows_all = self._session.options.keep_going or result.reports_all_failures
         to_show = []
         for failure in failures:
-            saved = self._reports.save(failure)
+            saved = self._reports.save_final(failure)
             is_shown = failure is raised or (shows_all and not is_expected(failure, self._session))
             if is_shown:
                 to_show.append(saved)

@@ -50,8 +50,8 @@ def full_report(
         cause = custom.cause_lines()
         story = _indented(custom.detail_lines(is_brief=False))
     else:
-        story = _faults(failure, history, is_brief=False)
-        for section in _context_sections(history):
+        story = _remarks(history) + _faults(failure, history, is_brief=False)
+        for section in (*_context_sections(history), *_examined_sections(history)):
             story += _indented(section_lines(section))
         story += _titled(_CAUSES, history_lines(_causes(failure, history)))
     return describe(failure, session, story, cause=cause, has_page=has_page, may_run=may_run)
@@ -69,6 +69,7 @@ def brief_report(failure: Failure, session: Session, history: History | None, *,
         opening = custom.cause_lines(room - height(tracebacks)) + opening
         body = tracebacks + details
     else:
+        opening += _remarks(history)
         room = ROWS - height(opening + ending)
         evidence = without_library_frames(evidence)
         context = _context_sections(history)
@@ -82,6 +83,11 @@ def brief_report(failure: Failure, session: Session, history: History | None, *,
         sections = [steps, _faults(failure, history, is_brief=True)]
         if context:  # the screen has no room to list the faults twice
             causes = causes._replace(rows=[row for row in causes.rows if row.style != "fault"])
+        if examined := [section for section in _examined_sections(history) if section.rows]:
+            # They say more than a guess at the log lines, and more than the last few messages.
+            context = [section for section in context if not section.is_sample]
+            context += [Section(f"a few {section.title}", section.rows, is_sample=True) for section in examined]
+            causes = History() if history and history.sections else causes
         body = _fit_sections(evidence, sections, context, causes, room)
     return without_controls("\n".join([*opening, *body, *ending]))
 
@@ -126,6 +132,14 @@ def _brief_history(history: History) -> list[str]:
 
 def _context_sections(history: History | None) -> Sequence[Section]:
     return () if history is None else history.sections
+
+
+def _examined_sections(history: History | None) -> Sequence[Section]:
+    return () if history is None else history.examination.sections
+
+
+def _remarks(history: History | None) -> list[str]:
+    return [] if history is None else _indented(history.examination.remarks)
 
 
 def _faults(failure: Failure, history: History | None, *, is_brief: bool) -> list[str]:

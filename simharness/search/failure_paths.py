@@ -12,6 +12,8 @@ from simharness.search.failures import Failure
 from simharness.search.session_options import Session, short_hash
 from simharness.simulator.scenario_files.emit import emit
 
+PASSING: Final = "passing.toml"
+"""The most similar scenario that passes, if shrinking has met one."""
 VIEW: Final = "view.html"
 """The run page in a failure's folder."""
 REPORT: Final = "report.md"

@@ -58,10 +58,11 @@ def _search_options(failure: Failure, session: Session) -> Options:
 def look_lines(failure: Failure, session: Session, *, has_page: bool = True) -> tuple[str, ...]:
     """Return the files and commands that help to examine a failure. Usually that is just the run page."""
     if failure.shown_by_file:
+        inside = [_run_line(failure, session, f" {shlex.join(failure.look_options)}")] if failure.look_options else []
         if has_page:
-            return (f"{folder(failure, session)}/{VIEW}",)
+            return (f"{folder(failure, session)}/{VIEW}", *inside)
         view_line = shlex.join(("simharness", "view", scenario_path(failure, session)))
-        return (with_hash_seed(view_line, failure.hash_seeds),)
+        return (with_hash_seed(view_line, failure.hash_seeds), *inside)
     if not failure.test_id or failure.kind in (SHARED_STATE, SNAPSHOT_DIFFERS):
         return ()
 

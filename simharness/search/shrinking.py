@@ -41,6 +41,8 @@ from simharness.support.run_context.recording import from_recording
 MAX_RUNS: Final = 1_000
 MAX_TOTAL_DISPATCHES: Final = 2_000_000
 """The limits of one shrink. Two million dispatches take about half a minute, and each minute of a time limit allows as many."""
+_NEAREST_PASSES: Final = 3
+"""A report needs one, but the test may have rejected it."""
 _RERUNS: Final = 4
 """How many pairs of runs to compare, since nondeterminism may not show every time."""
 
@@ -129,6 +131,8 @@ def _report_shrunk(original: Failure, shrunk: Shrunk, shrinker: Shrinker, sessio
         failure = structs.replace(confirmed, discovery=original.discovery)
         failure = failure.with_discovery(provenance=origin.provenance(confirmed.scenario))
     failure = failure.with_discovery(can_shrink_more=original.shown_by_file and not shrunk.complete)
+    if failure.scenario.test is not None and failure.shown_by_file:
+        failure = structs.replace(failure, nearest_passes=tuple(shrinker.nearest_passes(_NEAREST_PASSES)))
     # Hypothesis' shrinker drops the notes of the steps, so run them once more.
     failure = with_steps(failure, origin, shrinker.best.scenario)
     # Shrinking may change the message. An `xfail` marker that expects only the new message must

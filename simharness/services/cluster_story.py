@@ -10,16 +10,19 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from simharness.processes.report.process_story import ProcessStory
-from simharness.processes.shared.service_events import ACTION_ENDED, LEADER_NAMED, TEST_BEGAN, TEST_PEER, ActionOutcome
-from simharness.report.story.failure_history import HistoryRow, Section
+from simharness.processes.shared.service_events import LEADER_NAMED, TEST_BEGAN, TEST_PEER, ActionOutcome
+from simharness.report.story.failure_history import Examination, HistoryRow, Section
 from simharness.report.story.fault_spans import FaultSpan
 from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.run_story import Period, distance_from
 from simharness.report.story.states import SampledStates
+from simharness.search.failures import Failure
+from simharness.services.member_periods import action_endings, action_periods, status_periods
 from simharness.services.server_logs import rank_log_lines
 from simharness.services.shared.operator_faults import OperatorAction
 from simharness.services.shared.service_table import table_of
 from simharness.simulator.checks.histories.operations import EVENT
+from simharness.simulator.hosts.kind import KindRegistry
 from simharness.support.units import seconds
 
 _MAX_LOG_LINES: Final = 30
@@ -73,21 +76,33 @@ class ClusterStory(ProcessStory):
         return f"{peer} (follower)" if can_lead else peer
 
     def roles(self) -> Mapping[str, Sequence[Period]]:
-        """Return the members, each with the times in which it was the leader."""
+        """Return the members, each with its statuses, its actions, and otherwise the times in which it was the leader."""
+        trace = self.run.trace
         roles: dict[str, list[Period]] = {member: [] for member in self.members}
-        for member, start_ns, end_ns, group in self._leaders:
+        roles |= status_periods(trace, self.charted_faults())
+        has_leaders = any(period.role == "leader" for periods in roles.values() for period in periods)
+        for member, start_ns, end_ns, group in () if has_leaders else self._leaders:
             description = (
                 f"{member}: last seen as the leader{_of_group(group)} from {seconds(start_ns)} to {seconds(end_ns)}"
             )
             roles.setdefault(member, []).append(Period("leader", start_ns, end_ns, description))
+        for member, period in action_periods(trace, self.timeline.faults, self.run.end_ns):
+            roles.setdefault(member, []).append(period)
         return roles
+
+    def charted_faults(self) -> Sequence[FaultSpan]:
+        """Leave out the actions."""
+        return [fault for fault in self.timeline.faults if not isinstance(fault.mutation, OperatorAction)]
+
+    def examine(self, failure: Failure, kinds: KindRegistry) -> Examination:
+        """Try more time, take stacks, and compare the logs with those of a passing run."""
+        from simharness.services.examination import examine  # noqa: PLC0415  # slow to import
+
+        return examine(failure, self.run.trace, kinds)
 
     def listed_faults(self, end_ns: int) -> list[FaultSpan]:
         """Add to each action that was not done why it was not."""
-        endings = {
-            (event.event["name"], event.event["peer"], event.event["due_ns"]): event.event
-            for event in self.run.trace.of_kind(ACTION_ENDED)
-        }
+        endings = {key: ending.event for key, ending in action_endings(self.run.trace).items()}
         faults = []
         for fault in super().listed_faults(end_ns):
             action = fault.mutation

@@ -1,21 +1,28 @@
 """What a service test adds to a failure: its drawn settings, the finding of a consistency check, or remarks on stalls."""
 
 import ast
+import re
+from collections.abc import Sequence
 from operator import attrgetter
 from typing import Final
 
 from msgspec.structs import replace
 
 from simharness.processes.faults.delays import Stall
+from simharness.processes.shared.program_events import EXECUTABLE_KIND, NO_RETURN
+from simharness.processes.shared.service_events import TEST_PEER
 from simharness.search.failures import Failure
-from simharness.search.verdict_failure import FailedRun
+from simharness.search.verdict_failure import FailedRun, events_of_kind
 from simharness.services.consistency.findings.trial_failure import trial_failure
 from simharness.services.reach import drawn_settings_of
 from simharness.services.shared.service_table import DEFAULT_STALL_MS, TEST_ARGUMENT, table_of
+from simharness.simulator.hosts.external import WORKLOAD_FAILED
 from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.simulator.scenario.triggers import mutation_of
 from simharness.support.units import NS_PER_MS
 
+_NO_PROGRESS: Final = re.compile(rf"^(\S*(Timeout|NotReady|Availab)|{NO_RETURN})|: no success in ")
+"""Matches the signature and the message of a test's error, if the test has waited in vain."""
 _MISSING_IN_PEER: Final = (
     "if it needs a server on localhost or a variable, list it in `simharness_services` or `simharness_env`"
 )
@@ -30,10 +37,30 @@ def refine_failure(failure: Failure, run: FailedRun | None) -> Failure:
     if test.consistency is not None:
         return trial_failure(failure, run)
     if test.pytest is None:
-        return failure
+        return failure if run is None else _with_ways_to_look(failure, run)
     name = ast.literal_eval(test.arguments[TEST_ARGUMENT])
     node_id = f"{test.pytest.file}::{name}" if name else test.pytest.file
     return replace(failure, pytest_id=node_id, notes=_stall_notes(failure.scenario) if failure.shown_by_file else ())
+
+
+def _with_ways_to_look(failure: Failure, run: FailedRun) -> Failure:
+    """Note whether a service has made no progress, and offer a shell on a member of a cluster."""
+    service_of = table_of(failure.scenario).service_by_peer()
+    servers = [peer.id for peer in failure.scenario.peers if peer.id in service_of and peer.kind == EXECUTABLE_KIND]
+    has_replicas = len(set(service_of.values())) < len(service_of)
+    if servers and (has_replicas or run.proof):
+        peer = next(iter(peers_named_in(failure.headline, servers)), servers[0])
+        failure = replace(failure, look_options=("--exec", peer))
+    if run.error is None or run.error.host_id != TEST_PEER or not service_of:
+        return failure
+    has_limit = any("limit" in record.event for record in events_of_kind(run.records, WORKLOAD_FAILED))
+    title = f"{run.error.event.get('signature')}: {run.error.event.get('error')}"
+    return replace(failure, is_hang=has_limit or _NO_PROGRESS.search(title) is not None)
+
+
+def peers_named_in(text: str, peers: Sequence[str]) -> list[str]:
+    """Return the peers that a message mentions, the first mention first."""
+    return [word for word in dict.fromkeys(re.findall(r"[\w-]+", text)) if word in peers]
 
 
 def _stall_notes(scenario: Scenario) -> tuple[str, ...]:

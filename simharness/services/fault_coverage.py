@@ -70,7 +70,7 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """These four are as in `FaultList`."""
 
     def lines(self, option: str = "--sim-all-faults") -> list[str]:
-        """Return the summary. `option` is the command-line option to suggest for trying more faults."""
+        """Return the summary. `option` is the command-line option to suggest for trying more faults, if any."""
         headline, *details = self.consistency.lines(option) if self.consistency else self._fault_lines(option)
         if self.tried_earlier:
             earlier = f"Earlier searches tried {self.tried_earlier} more, perhaps with other code."
@@ -128,7 +128,9 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
             sentences.append(f"{self.no_effect} had no effect.")
         if self.rejected:
             sentences.append(f"The test rejected {self.rejected}.")
-        if self.pending > 1 and self.pending == self.single_faults:
+        if self.pending and not option:
+            sentences.append(f"Trying the other {self.pending} would take too long.")
+        elif self.pending > 1 and self.pending == self.single_faults:
             sentences.append(f"To try them, use {option}.")
         elif self.pending:
             sentences.append(f"To try the other {self.pending}, use {option}.")

@@ -37,6 +37,9 @@ class Reach(msgspec.Struct, kw_only=True, omit_defaults=True):
     """How many examples gave each rule something to judge."""
     doubts: dict[str, str] = {}
     """Why a rule may not hold, although no example has failed."""
+    operations: int = 0
+    timeouts: int = 0
+    """How many of the workload's operations have timed out."""
 
     def add(self, other: "Reach") -> None:
         """Add another example."""
@@ -45,9 +48,13 @@ class Reach(msgspec.Struct, kw_only=True, omit_defaults=True):
         self.settings = _sum(self.settings, other.settings)
         self.rules = _sum(self.rules, other.rules)
         self.doubts = self.doubts | other.doubts
+        self.operations += other.operations
+        self.timeouts += other.timeouts
 
     def lines(self) -> Iterator[str]:
-        """Yield a line each about the actions, the settings and the rules, unless there is nothing to say."""
+        """Yield a line each about the operations, actions, settings and rules, unless there is nothing to say."""
+        if self.operations:
+            yield f"{self.timeouts or 'None'} of the workload's {self.operations} operations timed out."
         if done := [f"{name} {count}" for name, count in self.actions.items() if count]:
             yield f"Actions that took effect: {', '.join(done)}."
         if self.settings:
@@ -88,6 +95,8 @@ def reach_of(run: Run) -> Reach:
         elif event["kind"] == RULES_JUDGED:
             reach.rules = {name: int(has_judged) for name, has_judged in event["rules"].items()}
             reach.doubts = dict(event["doubts"])
+            reach.operations = event["operations"]
+            reach.timeouts = event["timeouts"]
     return reach
 
 

@@ -8,6 +8,7 @@ from simharness.services.shared.world_requests import (
     BeginExample,
     CountSentFaults,
     EndFault,
+    GetCondition,
     GetEvents,
     GetExitOnRemoval,
     GetExtraTime,
@@ -15,6 +16,7 @@ from simharness.services.shared.world_requests import (
     GetFaultTimeLeft,
     GetMore,
     GetOutput,
+    GetStartNotes,
     GetStatus,
     GetTest,
     GetUptime,
@@ -45,6 +47,8 @@ WorldRequest = (
     | ReadSqlite
     | GetFaultPeriods
     | GetUptime
+    | GetCondition
+    | GetStartNotes
     | GetExitOnRemoval
     | ReplaceDisk
     | GetMore

@@ -8,7 +8,7 @@ import msgspec
 from simharness.processes.shared.service_events import is_test_event
 from simharness.search.failures import Failure
 from simharness.search.options import Options
-from simharness.search.result import ListProgress, SavedReport, SearchResult
+from simharness.search.result import MAX_LIST_SECONDS, ListProgress, SavedReport, SearchResult
 from simharness.search.result_record import ListSummary, ResultRecord
 from simharness.services.consistency.findings.distinct_findings import format_findings
 from simharness.services.consistency.findings.finding import Finding
@@ -67,7 +67,7 @@ class ServiceResult(SearchResult):
         done = len(fault_list.entries) - pending
         # Some examples serve other purposes, and an example with stalls tries several entries.
         examples_left = pending * fault_list.examples // done if done else pending
-        text = f"{fault_list.count(EntryStatus.TRIED)} of {len(fault_list.entries)} faults"
+        text = f"{done} of {len(fault_list.entries)} single faults"
         return ListProgress(text, fault_list.is_done, examples_left, ends_search=False)
 
     def draw_page(self, record: ResultRecord, link_to: Callable[[Failure], str]) -> str | None:
@@ -98,6 +98,8 @@ class ServiceResult(SearchResult):
         )
 
     def _option_to_try_more(self) -> str:
+        if self.list_seconds > MAX_LIST_SECONDS:
+            return ""
         if "--sim-all-faults" not in self.options:
             return "--sim-all-faults"
         if self.failures and "--sim-keep-going" not in self.options:

@@ -1,4 +1,4 @@
-"""Guess which few lines in the logs of a cluster's members explain a failure.
+"""Find the few lines in the logs of a cluster's members that explain a failure: by a guess, or by a passing run.
 
 An *instant* is a time that matters: the start or end of a fault or of an operation of the proof, or a
 change of leader. Each line belongs to the nearest instant. It scores for words about elections,
@@ -10,7 +10,7 @@ import json
 import re
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -42,6 +42,9 @@ _PREFIXES: Final = (
 _PACKAGE: Final = re.compile(r"\b(?:[a-z]+\.){3,}(?=[A-Z])")
 """Matches the long package of a Java logger."""
 _NUMBER: Final = re.compile(r"\w*\d\w*")
+_VALUE: Final = re.compile(r"(?<![\w.:+-])(?=[\w.:+-]*\d)[\w.:+-]+")
+"""Matches a word with a digit, such as a name, an address or a duration."""
+_SEVERE: Final = re.compile(r"\b(warn|warning|wrn|err|error|fatal|ftl|panic|crit\w*)\b|^[WEC] \|", re.IGNORECASE)
 _JSON_NOISE: Final = ("ts", "time", "timestamp", "caller")
 
 
@@ -63,9 +66,9 @@ def rank_log_lines(events: Sequence[Event], instants_ns: Sequence[int]) -> list[
     """
     groups: dict[tuple[str | None, int], dict[str, LogLine]] = {}
     for event in events:
-        if text := _message(event):
+        if text := limit_length(_message(event)):
             group = groups.setdefault((event.host, _nearest(instants_ns, event.at_ns)), {})
-            score = sum(pattern.search(text) is not None for pattern in _TOPIC_PATTERNS)
+            score = _score(text)
             text = _PACKAGE.sub("", text)  # after scoring, since a logger named `Leader` is not news
             # Lines that differ only in numbers are repeats.
             group.setdefault(_NUMBER.sub("", text), LogLine(event, text, score))
@@ -80,6 +83,36 @@ def rank_log_lines(events: Sequence[Event], instants_ns: Sequence[int]) -> list[
     return [line for _, line in sorted(placed, key=_priority)]
 
 
+def _score(text: str) -> int:
+    return sum(pattern.search(text) is not None for pattern in _TOPIC_PATTERNS)
+
+
+def new_log_lines(
+    events: Sequence[Event], passing_events: Sequence[Event], service_of: Mapping[str, str]
+) -> list[tuple[LogLine, int]]:
+    """Return the kinds of lines that a passing run lacks, the most telling first. Each has its first line and its count.
+
+    Two lines are of one *kind* if they come from the same service, and differ only in words with digits.
+    """
+    known = {kind for kind, _ in _kinds(passing_events, service_of)}
+    lines_by_kind: dict[tuple[str, str], list[Event]] = {}
+    for kind, event in _kinds(events, service_of):
+        if kind not in known:
+            lines_by_kind.setdefault(kind, []).append(event)
+    lines = []
+    for first, *others in lines_by_kind.values():
+        text = _message(first)
+        score = _score(text) + 2 * bool(_SEVERE.search(text))
+        lines.append((LogLine(first, limit_length(_PACKAGE.sub("", text)), score), 1 + len(others)))
+    return sorted(lines, key=lambda line: -line[0].score)
+
+
+def _kinds(events: Sequence[Event], service_of: Mapping[str, str]) -> Iterator[tuple[tuple[str, str], Event]]:
+    for event in events:
+        if event.host in service_of and (text := _message(event, only_fields=("error",))):
+            yield (service_of[str(event.host)], " ".join(_VALUE.sub(" ", text).split())), event
+
+
 def _priority(placed: tuple[int, LogLine]) -> tuple[int, int]:
     """Return the sort key of a line that follows `place` better lines in its group."""
     place, line = placed
@@ -91,22 +124,26 @@ def _nearest(instants_ns: Sequence[int], at_ns: int) -> int:
     return min(instants_ns[max(0, after - 1) : after + 1], key=lambda instant_ns: abs(instant_ns - at_ns))
 
 
-def _message(event: Event) -> str:
-    """Return the message of a line. It is empty for other events, and for indented lines such as stack frames."""
+def _message(event: Event, only_fields: Sequence[str] | None = None) -> str:
+    """Return the message of a line. It is empty for other events, and for indented lines such as stack frames.
+
+    `only_fields` limits the further fields of a JSON line.
+    """
     text = (program_output(event.event) or "") if event.kind in _OUTPUT_KINDS else ""
     if text[:1].isspace():
         return ""
     if text.startswith("{"):
         with suppress(ValueError, RecursionError):
-            return limit_length(_structured_message(json.loads(text)))
+            return _structured_message(json.loads(text), only_fields)
     for prefix in _PREFIXES:
         if match := prefix.match(text):
             text = text[match.end() :]
-    return limit_length(text.strip())
+    return text.strip()
 
 
-def _structured_message(fields: dict[str, object]) -> str:
+def _structured_message(fields: dict[str, object], only_fields: Sequence[str] | None) -> str:
     """Return the level and the message of a JSON log line, followed by its other fields."""
     words = [str(fields.pop(name)) for name in ("level", "msg", "message") if name in fields]
-    words += [f"{name}={value}" for name, value in fields.items() if name not in _JSON_NOISE]
+    names = [name for name in fields if name not in _JSON_NOISE and (only_fields is None or name in only_fields)]
+    words += [f"{name}={fields[name]}" for name in names]
     return " ".join(words)

@@ -12,8 +12,10 @@ is the engine's side. It has objects with three lifetimes:
 import os
 import signal
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from copy import copy
 from itertools import chain
+from mmap import ACCESS_READ, mmap
 from pathlib import Path
 from typing import Any, Final, Literal
 from weakref import WeakKeyDictionary, WeakValueDictionary
@@ -59,6 +61,7 @@ from simharness.support.run_context.process_snapshots import NO_SNAPSHOTS, curre
 from simharness.support.run_context.recording import current_recording
 
 _PORTS: Final = range(1, 65_536)
+_GO_MARK: Final = b"\xff Go buildinf:"
 _SHELLS: Final = ("sh", "bash", "dash", "env")
 
 
@@ -399,6 +402,19 @@ class ExecutableKind(ProcessKind):
     def may_run_python(config: Mapping[str, Any]) -> bool:
         """Return whether any command of a peer may run our Python."""
         return any(_may_run_python(words[0], config) for words in command.commands_of(config))
+
+    def may_give_stacks(self, config: Mapping[str, Any]) -> bool:
+        """Return whether a peer may run Python, Go or Java, whose runtimes can print their stacks."""
+        if self.may_run_python(config):
+            return True
+        program = Path(str(command.find_program(config["command"][0], config)))
+        with (
+            suppress(OSError, ValueError),
+            program.open("rb") as file,
+            mmap(file.fileno(), 0, access=ACCESS_READ) as data,
+        ):
+            return program.name == "java" or data[:2] == b"#!" or data.find(_GO_MARK) >= 0
+        return True  # it is on the peer's disk
 
     def end_run(self, disk: Disk) -> None:
         """Forget a peer, and close the connection after the run's last peer.

@@ -105,6 +105,11 @@ def as_ipv6(address: str) -> str:
     return address if ":" in address else MAPPED_PREFIX + address
 
 
+def format_endpoint(address: str, port: int) -> str:
+    """Return an address and a port as URLs have them."""
+    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+
+
 def is_loopback(address: str) -> bool:
     """Return whether `address` is an IPv4 or IPv6 loopback address."""
     return address.startswith("127.") or address == LOOPBACK6

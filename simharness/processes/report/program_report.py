@@ -35,6 +35,7 @@ from simharness.processes.shared.program_events import (
     PROGRAM_STARTED,
     PROGRAM_WAITING,
     PROGRAM_WRITE_REFUSED,
+    START_NOTES,
     Excuse,
     is_verdict,
     program_output,
@@ -178,7 +179,8 @@ def start_report(events: Sequence[PeerEvent], *, is_hang: bool) -> list[str]:
             suspects = (
                 _not_ready(executables, start) if peer == TEST_PEER else [name for name in executables if name == peer]
             )
-            return _activity_lines(suspects, start, shown_error=program_output(event) or "")
+            activity = _activity_lines(suspects, start, shown_error=program_output(event) or "")
+            return [*event.get(START_NOTES, ()), *activity]
     return _activity_lines(_executables(events), events) if is_hang else []
 
 

@@ -61,7 +61,10 @@ ACTION_BEGAN: Final = "ActionBegan"
 ACTION_ENDED: Final = "ActionEnded"
 """The action `name` at `peer`, which began at `due_ns`, has an `outcome`. Unless it is done, `error` says why."""
 RULES_JUDGED: Final = "RulesJudged"
-"""A workload has broken no rule. `rules` says for each whether it had something to judge, and `doubts` why one may not hold."""
+"""A workload has broken no rule. `rules` says for each whether it had something to judge, and `doubts` why one may not hold.
+
+`operations` counts the calls of its clients, and `timeouts` those that have run out of time.
+"""
 WORKLOAD_ENDED: Final = "WorkloadEnded"
 """The body of a `world.faults` block has ended. The block stays open for background work and recoveries."""
 FAULTS_ENDED: Final = "FaultsEnded"

@@ -1,4 +1,4 @@
-"""Lays out the timeline of the run page: a lane for each member, with its roles, faults and operations.
+"""Lays out the timeline of the run page: a lane for each member, with its roles, actions, faults and operations.
 
 An operation is drawn in the lane of the member that it asked, or else in the lane of its client. A lane has
 as many rows as it needs to keep bars and their labels apart.
@@ -20,13 +20,18 @@ _FILLS: Final = {
     "refused": "#e8915b",
     "unknown": "#ffe9a8",
     "fault": "#cbd2d9",
+    "action": "#d5bdf0",
+    "leader": "#7cc596",
+    "follower": "#dcefe2",
+    "no leader": "#f7c6cf",
 }
-_ROLE_FILL: Final = "#a9d8b8"
+_ROLE_FILL: Final = "#e8eef5"
 _OUTLINE: Final = {"stroke": "#52606d", "stroke-width": "0.5"}
 _PROOF_OUTLINE: Final = {"stroke": "#c0001a", "stroke-width": "2"}
 _FAULT_SHADE: Final = {"fill": "#52606d", "fill-opacity": "0.12", "pointer-events": "none"}
 _LANE_LINE: Final = {"fill": "#9aa5b1"}
 _NO_PAINT: Final = {"fill": "none"}
+_DISTURBANCES: Final = ("fault", "action")
 _MAX_NAME_CHARS: Final = 14
 _MAX_LABEL_CHARS: Final = 60
 _MAX_LABELLED_FAULTS: Final = 12
@@ -51,6 +56,8 @@ class _Span(NamedTuple):
     text: str
     title: str
     is_proof: bool = False
+    row: str = ""
+    """Spans with the same value may share a row. By default, those of one kind do."""
 
 
 def cluster_chart(story: Story, start_ns: int, end_ns: int, *, width: int) -> BarChart | None:
@@ -64,12 +71,12 @@ def cluster_chart(story: Story, start_ns: int, end_ns: int, *, width: int) -> Ba
     operations = _operation_spans(run)
     if not members and not operations:
         return None
-    spans = [*_role_spans(members), *_fault_spans(story.timeline.faults), *operations]
+    spans = [*_role_spans(members), *_fault_spans(story.charted_faults()), *operations]
     peers = [peer.id for peer in run.trace.scenario.peers]
     used_lanes = dict.fromkeys([*members, *(span.lane for span in spans)])
     lanes = dict.fromkeys([*(peer for peer in peers if peer in used_lanes), *used_lanes])
     visible = [span for span in spans if span.start_ns <= end_ns and span.end_ns >= start_ns]
-    labels_faults = sum(span.kind == "fault" for span in visible) <= _MAX_LABELLED_FAULTS
+    labels_faults = sum(span.kind in _DISTURBANCES for span in visible) <= _MAX_LABELLED_FAULTS
 
     axis = TimeAxis(start_ns, end_ns, _NAME_WIDTH, width - RIGHT_MARGIN)
     display_names = peer_names(run.trace.scenario)
@@ -81,7 +88,7 @@ def cluster_chart(story: Story, start_ns: int, end_ns: int, *, width: int) -> Ba
         lane = _Lane(axis, top)
         for span in visible:
             if span.lane == name:
-                lane.add(span, needs_label=span.is_proof or (span.kind == "fault" and labels_faults))
+                lane.add(span, needs_label=span.is_proof or (span.kind in _DISTURBANCES and labels_faults))
         bars += lane.finish()
         top = lane.bottom
     fills = _FILLS | {span.kind: _fill(span) for span in spans}
@@ -122,6 +129,9 @@ class _Lane:
         length = max(length, _MIN_BAR_WIDTH)
         text = cut(span.text, _MAX_LABEL_CHARS)
         inner_text = text_if_it_fits(text, length, padding=2 * _PADDING)
+        while span.row and not inner_text and ", " in text:  # a status has its most important fields first
+            text = text.rpartition(", ")[0]
+            inner_text = text_if_it_fits(text, length, padding=2 * _PADDING)
         label_x = None
         label_width = text_width(text) + 4 * _PADDING
         if needs_label and not inner_text:
@@ -139,7 +149,7 @@ class _Lane:
 
     def _take_row(self, span: _Span, left: int, right: int) -> int:
         """Return the first row that is free from `left` on, and has bars of the same group."""
-        group = "operation" if span.kind in ("ok", "refused", "unknown") else span.kind
+        group = "operation" if span.kind in ("ok", "refused", "unknown") else span.row or span.kind
         if span.is_proof:
             group = "proof"
         for index, (row_group, free_from) in enumerate(self._rows):
@@ -172,7 +182,15 @@ def _paint(span: _Span) -> Mapping[str, str]:
 
 def _role_spans(roles: Mapping[str, Sequence[Period]]) -> list[_Span]:
     return [
-        _Span(member, period.start_ns, period.end_ns, period.role, period.role, period.description)
+        _Span(
+            member,
+            period.start_ns,
+            period.end_ns,
+            period.role,
+            period.label or period.role,
+            period.description,
+            row=period.row,
+        )
         for member, periods in roles.items()
         for period in periods
     ]

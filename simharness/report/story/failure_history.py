@@ -12,6 +12,7 @@ from textwrap import wrap
 from typing import Final, Literal, NamedTuple, Protocol
 
 from simharness.report.story.short_text import COLUMNS, cut, height
+from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.safe_repr import printable
 from simharness.support.units import seconds
 
@@ -53,6 +54,15 @@ class Section(NamedTuple):
     """Whether the title says that rows are missing. A brief report gives each such row one line."""
 
 
+class Examination(NamedTuple):
+    """What further runs have shown about a failure."""
+
+    remarks: Sequence[str] = ()
+    sections: Sequence[Section] = ()
+    passing: Scenario | None = None
+    """The passing scenario with which a section compares the failure."""
+
+
 class CustomReport(Protocol):
     """A plugin's own report of a failure. It replaces the steps, the faults and the history of a text report."""
 
@@ -79,6 +89,7 @@ class History(NamedTuple):
     """The context of a failed history, such as its faults. They precede the rows."""
     faults: Sequence[HistoryRow] = ()
     """Every fault up to the failure, in chronological order. `rows` has only the nearest ones."""
+    examination: Examination = Examination()
 
     @property
     def note(self) -> str:

@@ -24,7 +24,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from simharness.report.story.event_meaning import Role, meaning_of
-from simharness.report.story.failure_history import CustomReport, History, HistoryRow, Section
+from simharness.report.story.failure_history import CustomReport, Examination, History, HistoryRow, Section
 from simharness.report.story.fault_spans import FaultSpan, faults_of
 from simharness.report.story.flood import flood_rows
 from simharness.report.story.influences import Influence
@@ -44,6 +44,7 @@ from simharness.report.story.timeline import Timeline, distance_ns
 from simharness.search.failures import Failure
 from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.engine.records import ENGINE_EVENTS, OPERATION
+from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.external_peers import external_kind
 from simharness.simulator.plugins.hooks import Hook
 from simharness.simulator.scenario.assertions import MissedUpdate
@@ -70,12 +71,17 @@ _ARRIVAL_ORDER: Final = -1
 
 
 class Period(NamedTuple):
-    """A time in which a peer has a role."""
+    """A time in which a peer has a role, or performs an action."""
 
     role: str
+    """It decides the colour. An action has the role `action`."""
     start_ns: int
     end_ns: int
     description: str
+    label: str = ""
+    """The text of its bar, if that is not the role."""
+    row: str = ""
+    """Periods with different values never share a row of the chart."""
 
 
 class PageTemplate(NamedTuple):
@@ -239,7 +245,16 @@ class Story:
         del at_ns
         return peer
 
+    def examine(self, failure: Failure, kinds: KindRegistry) -> Examination:
+        """Make the further runs that help to explain the failure of this run. They may take as long as it did."""
+        del failure, kinds
+        return Examination()
+
     # The page
+
+    def charted_faults(self) -> Sequence[FaultSpan]:
+        """Return the faults for the chart of operations, without those that `roles` has."""
+        return self.timeline.faults
 
     def roles(self) -> Mapping[str, Sequence[Period]]:
         """Return the peers that always have a lane in the chart of operations, each with its roles."""

@@ -5,6 +5,7 @@ charges a `ShrinkBudget`. Cost is counted in runs and in *dispatches* (entries t
 from its event queue), because both are the same on every machine.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
@@ -120,6 +121,7 @@ class CandidateRunner:
         self._on_new_result = on_new_result
         self._failure_by_text: dict[str, Reproduction | None] = {}
         """Results by the text of the scenario file. None means that it passed or was invalid."""
+        self._passed_texts: list[str] = []
 
     def run(self, scenario: Scenario) -> Reproduction | None:
         """Run a scenario regardless of the cache and the budget's limits. Return None if it passes."""
@@ -141,8 +143,20 @@ class CandidateRunner:
             self._failure_by_text[text] = None
             with suppress(RefusedError):  # the file is invalid, or a check cannot judge its run
                 self._failure_by_text[text] = self.run(loads(text, self._kinds))
+                if self._failure_by_text[text] is None:
+                    self._passed_texts.append(text)
             self._on_new_result()
         return self._failure_by_text.get(text)
+
+    def nearest_passes(self, scenario: Scenario, count: int) -> list[Scenario]:
+        """Return the scenarios without a failure whose files differ from that of `scenario` in the fewest lines."""
+        lines = Counter(emit(scenario).splitlines())
+
+        def distance(text: str) -> int:
+            other_lines = Counter(text.splitlines())
+            return ((lines - other_lines) + (other_lines - lines)).total()
+
+        return [loads(text, self._kinds) for text in sorted(self._passed_texts, key=distance)[:count]]
 
     @contextmanager
     def prefetching(self, scenarios: Iterable[Scenario]) -> Iterator[None]:

@@ -217,6 +217,10 @@ class Shrinker:
             scenario = replace(scenario, assertions=(*scenario.assertions, Applies()))
         return Shrunk(scenario, self.failure, self._budget.runs, complete=False)
 
+    def nearest_passes(self, count: int) -> list[Scenario]:
+        """Return the candidates that are most similar to the best one, and have not failed."""
+        return self._runner.nearest_passes(self.best.scenario, count)
+
     # --- passes ----------------------------------------------------------------------------------------------------
 
     def _removal_passes(self) -> list[_Pass]:

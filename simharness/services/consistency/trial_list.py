@@ -91,9 +91,10 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """The entries that have not occurred, although all trials have run, or whose test is gone."""
 
     def lines(self, option: str) -> list[str]:
-        """Return the summary. `option` is the command-line option to suggest for running more trials."""
+        """Return the summary. `option` is the command-line option to suggest for running more trials, if any."""
         is_done = self.tried == self.trials
         pairs = "1 pair" if self.pairs == 1 else f"{self.pairs} pairs"
+        remedy = f"use {option}" if option else "a search would take too long"
         if not self.trials:
             headline = "Ran no trial."
         elif is_done:
@@ -101,13 +102,12 @@ class ConsistencyCoverage(msgspec.Struct, frozen=True, kw_only=True):
         elif self.is_first_pass_done:
             headline = (
                 f"Ran {self.tried} of {self.trials} trials, with {pairs} of requests. The first pass is complete. "
-                f"For the remaining holds inside transactions, use {option}."
+                f"For the remaining holds inside transactions, {remedy}."
             )
         else:
             # The total is a lower bound, because a trial can discover more trials.
             headline = (
-                f"Ran {self.tried} of at least {self.trials} trials, with {pairs} of requests. "
-                f"For the rest, use {option}."
+                f"Ran {self.tried} of at least {self.trials} trials, with {pairs} of requests. For the rest, {remedy}."
             )
         sections = {
             "Untried in this search": _join_truncated(self.untried),

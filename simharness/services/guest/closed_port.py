@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from ipaddress import ip_address
 
-from simharness.processes.net.names import ANY6
+from simharness.processes.net.names import ANY6, format_endpoint
 from simharness.services.shared.commands import COMMAND_PORT
 
 
@@ -13,12 +13,10 @@ def why_closed(port: int, listening: Sequence[tuple[str, int]]) -> str | None:
     if any(address != ANY6 and not ip_address(address).is_loopback for address in addresses):
         return None
     if addresses:
-        return f"it listens on {_endpoint(addresses[0], port)}, which other peers cannot reach. Bind 0.0.0.0:{port}"
-    others = [_endpoint(address, number) for address, number in listening if number != COMMAND_PORT]
+        return (
+            f"it listens on {format_endpoint(addresses[0], port)}, which other peers cannot reach. Bind 0.0.0.0:{port}"
+        )
+    others = [format_endpoint(address, number) for address, number in listening if number != COMMAND_PORT]
     if others:
         return f"it listens on {', '.join(others)}, not on port {port}. Correct `ready` or the service"
     return f"it listens on no TCP port. Does it bind 0.0.0.0:{port}?"
-
-
-def _endpoint(address: str, port: int) -> str:
-    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"

@@ -1,6 +1,7 @@
 """Start the services of a test, and wait until they are ready or have shut down. This code runs in the test peer."""
 
 import socket
+import time
 from collections.abc import Iterable
 from typing import Final, NoReturn
 
@@ -12,8 +13,11 @@ from simharness.services.guest.closed_port import why_closed
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.shared.commands import COMMAND_PORT
 from simharness.services.shared.world_requests import (
+    Condition,
+    GetCondition,
     GetExtraTime,
     GetOutput,
+    GetStartNotes,
     GetStatus,
     ReplicaState,
     ReplicaStatus,
@@ -34,6 +38,13 @@ calls."""
 def extra_seconds(elapsed: float) -> float:
     """Return how much long faults add to a limit that began `elapsed` seconds ago."""
     return int(call(GetExtraTime(round(elapsed * NS_PER_S)))) / NS_PER_S
+
+
+def fetch_condition(peer: str, seconds: float) -> Condition:
+    """Return the condition of a peer during the last `seconds`."""
+    now_ns = time.monotonic_ns()
+    condition: Condition = call(GetCondition(peer, now_ns - round(seconds * NS_PER_S), now_ns), Condition)
+    return condition
 
 
 class ServiceNotReadyError(Exception):
@@ -84,6 +95,8 @@ class Readiness:
             while reason := self._why_not_ready(peer, is_late=waited >= probe_after) or self._why_no_commands(peer):
                 pause = next(pauses, None)
                 if pause is None:
+                    outage = fetch_condition(peer, service.ready_seconds).outage
+                    reason = f"it {outage}" if outage else reason
                     self._raise_not_ready(peer, f"is not ready after {service.ready_seconds} s: {reason}")
                 sleep(pause)
                 waited += pause
@@ -158,6 +171,5 @@ class Readiness:
 
     def _raise_not_ready(self, peer: str, reason: str) -> NoReturn:
         lines = [f"  {line}" for line in call(GetOutput(peer), list[str])[-OUTPUT_LINES_IN_ERROR:]]
-        raise ServiceNotReadyError(
-            "\n".join([f"{peer} {reason}", "Its last output:" if lines else "It has no output.", *lines])
-        )
+        output = ["Its last output:", *lines] if lines else ["It has no output."]
+        raise ServiceNotReadyError("\n".join([f"{peer} {reason}", *call(GetStartNotes(peer), list[str]), *output]))

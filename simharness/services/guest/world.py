@@ -440,6 +440,7 @@ class World:
             durations = {"seconds": seconds, "timeout_seconds": timeout_seconds, "recovery_seconds": recovery_seconds}
             claims = {"followers_write": followers_write, "rules": rules, "available": available}
             settings = checked_settings(self._system, members, clients, **claims, **durations)
+            settings = settings._replace(recovery_seconds=recovery_seconds * self._inputs.recovery_factor)
             operator = _operator_of(self._system.services.get(settings.subject))
             run = WorkloadRun(workload, client, operator, settings=settings, inputs=self._inputs, inject=self.inject)
             if run.actions.names:

@@ -15,10 +15,11 @@ database is down. An error's *signature* identifies it across events.
 """
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, NamedTuple
 
 from simharness.processes.outages import MAX_SHORT_NS, as_lost_worker
 from simharness.processes.shared.program_events import (
+    IS_EXIT,
     PROGRAM_WAITING,
     PROGRAM_WORKER,
     WorkerState,
@@ -28,6 +29,15 @@ from simharness.services.shared.world_requests import (
     ReplicaState,
 )
 from simharness.support.units import U63_MAX
+
+
+class ProcessEnd(NamedTuple):
+    """The exit of a peer's command."""
+
+    at_ns: int
+    cause: str
+    lines: range
+    """The indices of that process's lines in `Replica.output`."""
 
 
 class Replica:
@@ -58,6 +68,12 @@ class Replica:
         """When its process last started, or lost a child."""
         self.disk_started_ns = 0
         """When it first started on its current disk."""
+        self.exits: list[ProcessEnd] = []
+        """The ends of its processes, apart from those by a power cut."""
+        self.exit_error = ""
+        """The error with which its latest process ends, if it has reported one."""
+        self.replies_ns: list[int] = []
+        """When it has sent data to the test peer."""
         self.needs_new_disk = False
         self.rejoin_env: Mapping[str, str] | None = None
         """The variables that it has since its disk was replaced. None if it has its first disk."""
@@ -79,9 +95,20 @@ class Replica:
         self.started_at_line = len(self.output)
         self.starting_until_ns = now_ns + MAX_SHORT_NS
         self.started_ns = now_ns
+        self.exit_error = ""
         if self.needs_new_disk:
             self.disk_started_ns = now_ns
             self.needs_new_disk = False
+
+    def note_exit(self, event: Mapping[str, Any], now_ns: int) -> None:
+        """Follow the events that say how its process ends."""
+        if IS_EXIT in event:
+            self.exit_error = str(event.get("crash") or event.get("error")).partition("\n")[0]
+        elif event["kind"] == "ProgramEnded":
+            status = f"status {event['status']}" if "status" in event else f"signal {event.get('signal')}"
+            self.exits.append(
+                ProcessEnd(now_ns, self.exit_error or status, range(self.started_at_line, len(self.output)))
+            )
 
     def with_shutdown(self, event: Mapping[str, Any], now_ns: int) -> Mapping[str, Any]:
         """If a slow shutdown is in progress, add its duration to the event that shows where the process waits."""

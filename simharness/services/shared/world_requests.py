@@ -63,6 +63,8 @@ class ExampleInputs(msgspec.Struct, frozen=True):
     """Its `work_ns` is always 0, so that runs of different lengths can share snapshots."""
     has_own_length: bool
     """Whether the scenario has a `work_ns`. `AwaitEndOfWork` then waits for it."""
+    recovery_factor: int = 1
+    """Multiplies `recovery_seconds`. The report of a failure uses it to find out whether that limit was the cause."""
 
 
 class AwaitEndOfWork(WorldCall, frozen=True):
@@ -188,6 +190,33 @@ class Uptime(msgspec.Struct, frozen=True):
     """The time since the replica last started, or lost a child process."""
     of_disk_ns: int
     """The time since it started on its current disk."""
+
+
+class GetCondition(WorldCall, frozen=True):
+    """Asks for the `Condition` of a replica from `since_ns` to `now_ns`. All times, also the reply's, are on the caller's clock."""
+
+    peer: str
+    since_ns: int
+    now_ns: int
+
+
+class Condition(msgspec.Struct, frozen=True):
+    """The reply to `GetCondition`."""
+
+    outage: str
+    """Why the replica could not serve, as in `has exited 3 times`. Empty if its process has run all the time."""
+    last_output: list[str]
+    """What it printed before its latest exit, if there is an outage."""
+    listening: str
+    """Where it listens, as in `listens on 0.0.0.0:80`."""
+    replies_ns: list[int]
+    """When it has sent data to the test peer."""
+
+
+class GetStartNotes(WorldCall, frozen=True):
+    """Asks for the lines that may explain why a replica is not ready, apart from its output."""
+
+    peer: str
 
 
 class GetExitOnRemoval(WorldCall, frozen=True):

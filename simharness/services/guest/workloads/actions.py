@@ -12,12 +12,12 @@ from typing import Final
 from simharness.processes.guest.unmocked import sleep
 from simharness.processes.shared.service_events import ACTION_BEGAN, ACTION_ENDED, ActionOutcome
 from simharness.services.guest.peer_channel import call, record
-from simharness.services.guest.readiness import ServiceNotReadyError
 from simharness.services.guest.workloads.calls import Call, Refused
 from simharness.services.guest.workloads.client_class import ADD_MEMBER, REMOVE_MEMBER, ClientClass
 from simharness.services.guest.workloads.connection import Connection, NoResultError
+from simharness.services.guest.workloads.no_recovery import after_faults, fail_to_recover
 from simharness.services.guest.workloads.settings import WorkloadSettings
-from simharness.services.guest.workloads.verdicts import SLOW_RECOVERY_ADVICE, error_of_rule, fail
+from simharness.services.guest.workloads.verdicts import error_of_rule, fail
 from simharness.services.shared.operator_faults import REPLACE_MEMBER, OperatorAction
 from simharness.services.shared.world_requests import GetExitOnRemoval, GetFaultTimeLeft, ReplaceDisk
 from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
@@ -146,8 +146,8 @@ class Actions:
                 if (error := self._ask(other, method, member)) is None:
                     return
             if time.monotonic() > deadline and not call(GetFaultTimeLeft(round(seconds * NS_PER_S)), int):
-                note = f"`{method.name}({member!r})` has not succeeded within {seconds} s after the faults"
-                fail(f"{note}. The last error: {error}. {SLOW_RECOVERY_ADVICE}", ServiceNotReadyError)
+                note = f"`{method.name}({member!r})` has not succeeded {after_faults(self._settings, 'within')}"
+                fail_to_recover(f"{note}. The last error: {error}", self._settings)
             sleep(_RETRY_SECONDS)
 
     def _others(self, member: str) -> list[str]:

@@ -33,6 +33,13 @@ class NoResultError(Exception):
         first_line = next(iter(str(error).splitlines()), "")
         super().__init__(f"{type(error).__name__}: {first_line}".removesuffix(": "))
         self.is_refused = is_refused
+        self.is_timeout = _is_timeout(error)
+
+
+def _is_timeout(error: BaseException) -> bool:
+    """Tell whether a call has run out of time, by our limit or by the client's own. Few libraries derive from `TimeoutError`."""
+    names = [cls.__name__ for each in (error, error.__cause__, error.__context__) for cls in type(each).__mro__]
+    return not isinstance(error, Refused) and ("Timeout" in "".join(names) or "DEADLINE_EXCEEDED" in str(error))
 
 
 def ends_test(error: BaseException) -> bool:

@@ -20,15 +20,14 @@ from simharness.processes.guest.unmocked import sleep
 from simharness.processes.shared.service_events import MEMBERS_AGREE
 from simharness.services.guest.attempts import growing_pauses
 from simharness.services.guest.peer_channel import call, fetch_events, record
-from simharness.services.guest.readiness import ServiceNotReadyError
 from simharness.services.guest.workloads.client_class import IS_LEADER, STATUS, ClientClass
 from simharness.services.guest.workloads.connection import Connection, NoResultError
 from simharness.services.guest.workloads.leader_claims import LeaderClaims
+from simharness.services.guest.workloads.no_recovery import after_faults, fail_to_recover
 from simharness.services.guest.workloads.settings import WorkloadSettings
 from simharness.services.guest.workloads.status import Status, checked_statuses
 from simharness.services.guest.workloads.status_rules import Rule, StatusRules, Violation, lost_group
 from simharness.services.guest.workloads.verdicts import (
-    SLOW_RECOVERY_ADVICE,
     checked_judgement,
     error_of_rule,
     fail,
@@ -246,12 +245,12 @@ class MemberPolls:
             violation = violation or lost_group(self._first, answers)
             if not errors and violation is None:
                 return
+        when = after_faults(self._settings)
         for member, error in errors.items():
-            note = f"{seconds} s after the faults, {member} does not answer `status` ({error}). {SLOW_RECOVERY_ADVICE}"
-            fail(note, ServiceNotReadyError)
+            fail_to_recover(f"{when}, {member} does not answer `status` ({error})", self._settings)
         assert violation is not None
-        note = f"{seconds} s after the faults, {violation.note}. {SLOW_RECOVERY_ADVICE}"
-        self._fail(violation._replace(note=note))
+        cited = self._ids_of(violation.polls)
+        fail_to_recover(f"{when}, {violation.note}", self._settings, _error_of(violation), statuses=cited)
 
     def _is_judged_by(self, name: str, result: object) -> bool:
         """Raise unless the result of a user's rule passes or is vacuous. Return whether it passes."""
@@ -269,14 +268,18 @@ class MemberPolls:
 
     def _fail(self, violation: Violation) -> NoReturn:
         self._has_failed = True
-        # A loss of data breaks either rule, depending on whether a poll or a write comes next. It must shrink as one failure.
-        name = "members keep their data" if violation.rule in (Rule.REVISION, Rule.EQUAL_DATA) else violation.rule
-        fail(violation.note, error_of_rule(name), statuses=self._ids_of(violation.polls))
+        fail(violation.note, _error_of(violation), statuses=self._ids_of(violation.polls))
 
     def _ids_of(self, polls: Sequence[Operation]) -> list[int]:
         with suppress(ValueError):
             return [self._polls.index(poll) for poll in polls]
         raise ValueError("the judgement of a rule cites an operation that is not one of its polls")
+
+
+def _error_of(violation: Violation) -> type[AssertionError]:
+    # A loss of data breaks either rule, depending on whether a poll or a write comes next. It must shrink as one failure.
+    is_loss = violation.rule in (Rule.REVISION, Rule.EQUAL_DATA)
+    return error_of_rule("members keep their data" if is_loss else violation.rule)
 
 
 def _attempts(seconds: float) -> Iterator[None]:

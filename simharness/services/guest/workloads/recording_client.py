@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterable
 from copy import deepcopy
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -14,6 +14,15 @@ from simharness.services.guest.peer_channel import record
 from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.connection import Connection, NoResultError
 from simharness.simulator.checks.histories.operations import EVENT, INVOKE, Operation
+
+
+class CallError(NamedTuple):
+    """A call without a result."""
+
+    start_ns: int
+    end_ns: int
+    text: str
+    is_timeout: bool
 
 
 class Recorder:
@@ -24,8 +33,8 @@ class Recorder:
         """In the order of their start. An operation has no end until it has an outcome."""
         self.last_errors: dict[str, dict[str, str]] = {}
         """For each call, the latest error at each member. The most recent is last."""
-        self.given_up_ns: dict[int, int] = {}
-        """For the id of each operation without a result, when its client got the error."""
+        self.errors: dict[int, CallError] = {}
+        """By the id of each operation without a result."""
         self.values = itertools.count(1)
         self._lock = threading.Lock()
 
@@ -59,7 +68,7 @@ class Recorder:
     def fail(self, number: int, error: NoResultError) -> None:
         """Record that an operation was refused, or that its outcome stays unknown."""
         operation = self.operations[number]
-        self.given_up_ns[number] = time.monotonic_ns()
+        self.errors[number] = CallError(operation.start, time.monotonic_ns(), str(error), error.is_timeout)
         if error.is_refused:
             self.operations[number] = replace(operation, is_refused=True, end=time.monotonic_ns())
         errors = self.last_errors.setdefault(operation.call, {})

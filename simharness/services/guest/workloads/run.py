@@ -41,10 +41,16 @@ from simharness.services.guest.workloads.client_class import WHERE, ClientClass
 from simharness.services.guest.workloads.connection import Connection, NoResultError
 from simharness.services.guest.workloads.final_reads import FinalReads, read_finally
 from simharness.services.guest.workloads.member_polls import MemberPolls
-from simharness.services.guest.workloads.recording_client import Recorder, RecordingClient
+from simharness.services.guest.workloads.no_recovery import (
+    Cause,
+    after_faults,
+    error_lines,
+    fail_to_recover,
+    symptom_of_reads,
+)
+from simharness.services.guest.workloads.recording_client import CallError, Recorder, RecordingClient
 from simharness.services.guest.workloads.settings import WorkloadSettings
 from simharness.services.guest.workloads.verdicts import (
-    SLOW_RECOVERY_ADVICE,
     checked_judgement,
     error_of_rule,
     fail,
@@ -72,6 +78,8 @@ _AGEING_ROUND_NS: Final = 3 * NS_PER_S
 _TAIL_DIVISOR: Final = 20
 """Once no new fault begins, rounds get longer in proportion to the time, so that a long outage stays cheap."""
 _MAX_STEPS_PER_ROUND: Final = 3
+_PATIENCE: Final = 4
+"""A warm-up that has failed is repeated with timeouts that are this many times as long."""
 _COMPACT: Final = "compact"
 """The name that a preset gives to its action that discards history."""
 _FOLLOWER_ADVICE: Final = "If only the leader accepts this call, pass `followers_write=False`"
@@ -153,7 +161,7 @@ class WorkloadRun:
         try:
             judgement = self._judge()
             if lagging_members:
-                self._fail_to_recover(lagging_members[0], self._workload.lag_symptom)
+                self._fail_to_recover(lagging_members[0], f"{lagging_members[0]} {self._workload.lag_symptom}")
             self._polls.check_end(self._settings.members)
             claims = self._check_claim_of_availability(range(warm_up_count, work_count), work_end_ns)
             self._check_availability(tried_calls, since=work_count)
@@ -161,7 +169,9 @@ class WorkloadRun:
             closing = [connection.close() for connection in self._connections]
             wait(filter(None, closing), self._timeout_seconds)
         raise_first(self._errors)
-        record(RULES_JUDGED, rules=self._polls.judged_rules | claims, doubts=self._doubts)
+        timeouts = sum(error.is_timeout for error in self._recorder.errors.values())
+        counts = {"operations": len(self._recorder.operations), "timeouts": timeouts}
+        record(RULES_JUDGED, rules=self._polls.judged_rules | claims, doubts=self._doubts, **counts)
 
         if missing := [call for call in self._missing_calls(during_faults) if call in tried_calls]:
             reason = self._why_no_success(missing[0], "during the faults and the recovery")
@@ -202,6 +212,7 @@ class WorkloadRun:
     def _warm_up(self) -> None:
         try:
             problem = self._try_each_call() or self._polls.warm_up()
+            remedy = problem and self._remedy_of_warm_up()
         except Exception as error:
             if isinstance(error, AssertionError) or rejection_of(error):
                 raise
@@ -211,7 +222,17 @@ class WorkloadRun:
                 WHERE, summary if line.origin is CodeOrigin.SIMULATOR else f"{line}: {summary}"
             ) from None
         if problem:
-            raise ArgumentError(WHERE, f"{problem}. Correct {self._client_class.name}, or raise `recovery_seconds`")
+            raise ArgumentError(WHERE, f"{problem.rstrip('.')}. {remedy}")
+
+    def _remedy_of_warm_up(self) -> str:
+        """Try once more, with longer timeouts, to find out whether a limit has made the warm-up fail."""
+        self._set_timeouts(_PATIENCE * self._timeout_seconds)
+        if self._try_each_call() or self._polls.warm_up():
+            return f"More time does not help. Correct {self._client_class.name} or the service"
+        lengths_ns = [each.end - each.start for each in self._recorder.operations if each.is_ok and each.end]
+        if (longest := max(lengths_ns) / NS_PER_S) > self._timeout_seconds:
+            return f"Such a call succeeds after {longest:.1f} s, so raise `timeout_seconds`"
+        return "It succeeds later, so raise `recovery_seconds`"
 
     def _try_each_call(self) -> str:
         """Work until each call has succeeded and each member has answered. Return what is missing at the deadline."""
@@ -226,19 +247,29 @@ class WorkloadRun:
             for client in list(waiting):
                 try:
                     self._finish(client)
-                except NoResultError as error:
-                    problem = (
-                        f"{client.member} does not answer the final reads even without faults. The last error: {error}"
-                    )
-                else:
-                    waiting.remove(client)
+                except NoResultError:
+                    continue
+                waiting.remove(client)
             if not waiting:
                 missing = self._missing_calls(self._recorder.operations)
                 if not missing:
                     return ""
                 problem = self._why_no_success(missing[0], "even without faults")
             sleep(pause)
+        if waiting:
+            errors = self._errors_of(waiting[:1], since=0)[waiting[0].member]
+            return f"even without faults, {symptom_of_reads(waiting[0].member, errors).text}"
         return problem
+
+    def _errors_of(self, clients: Sequence[RecordingClient], since: int) -> dict[str, list[CallError]]:
+        """Return the errors of some clients' operations from the id `since` on, by member."""
+        errors: dict[str, list[CallError]] = {client.member: [] for client in clients}
+        askers = [(client.name, client.member) for client in clients]
+        for number, error in self._recorder.errors.items():
+            operation = self._recorder.operations[number]
+            if number >= since and (operation.client, operation.member) in askers:
+                errors[str(operation.member)].append(error)
+        return errors
 
     def _missing_calls(self, operations: Sequence[Operation]) -> list[str]:
         succeeded = [operation.call for operation in operations if operation.is_ok]
@@ -332,14 +363,19 @@ class WorkloadRun:
 
     def _read_finally(self) -> list[str]:
         """Return the members that answer, but are not up to date. Raise if a member's last attempt got no answer."""
+        since = len(self._recorder.operations)
         outcomes = self._read_with(self._clients)
         # A member that has answered with missing data has not refused to work.
         stale = [client.member for client, reads in outcomes.items() if reads.has_answered and not reads.is_up_to_date]
         if silent := [client for client, reads in outcomes.items() if reads.error and client.member not in stale]:
             outcomes |= self._read_with(self._leave_corrupted_members(silent))
-        for client, reads in outcomes.items():
-            if reads.error:
-                self._fail_to_recover(client.member, f"does not answer the final reads ({reads.error})")
+        if failing := [client for client, reads in outcomes.items() if reads.error]:
+            errors = self._errors_of(failing, since)
+            symptom = min(symptom_of_reads(member, of_member) for member, of_member in errors.items())
+            limit = "timeout_seconds" if symptom.cause is Cause.SLOW else "recovery_seconds"
+            self._fail_to_recover(
+                symptom.member, symptom.text, details=error_lines("the final reads", errors), limit=limit
+            )
         return [client.member for client, reads in outcomes.items() if not reads.is_up_to_date]
 
     def _read_with(self, clients: Sequence[RecordingClient]) -> dict[RecordingClient, FinalReads]:
@@ -378,12 +414,14 @@ class WorkloadRun:
             raise TypeError(f"`finish` of the workload must return True or False, not {shown(is_up_to_date)}")
         return is_up_to_date
 
-    def _fail_to_recover(self, member: str, symptom: str) -> NoReturn:
-        note = f"{self._settings.recovery_seconds} s after the faults, {member} {symptom}. {SLOW_RECOVERY_ADVICE}"
+    def _fail_to_recover(self, member: str, symptom: str, **options: Any) -> NoReturn:
         at_member = [operation for operation in self._recorder.operations if operation.member == member]
         # An operation without an outcome is the usual cause, such as a lost `release`.
         unanswered = [operation for operation in self._recorder.operations if operation.end is None]
-        self._fail(violation(note, *unanswered[-1:], *at_member[-1:]), ServiceNotReadyError)
+        judgement = violation(f"{after_faults(self._settings)}, {symptom}", *unanswered[-1:], *at_member[-1:])
+        fail_to_recover(
+            judgement.note, self._settings, operations=self._recorder.ids_of(judgement.operations), **options
+        )
 
     def _judge(self) -> Judgement | None:
         """Return the workload's judgement, unless it is a `Fail`."""
@@ -406,7 +444,8 @@ class WorkloadRun:
         attempts = []
         for number in ids:
             operation = self._recorder.operations[number]
-            ended_ns = self._recorder.given_up_ns.get(number, operation.end or end_ns)
+            error = self._recorder.errors.get(number)
+            ended_ns = error.end_ns if error else operation.end or end_ns
             attempts.append(Attempt(operation, ended_ns, self._workload.is_write(operation)))
         faults = call_orchestrator(GetFaultPeriods(time.monotonic_ns()), list[FaultPeriod])
         judge = AvailabilityJudge(settings.available.seconds, self._all_members, settings.expendable, faults)
@@ -445,11 +484,12 @@ class WorkloadRun:
         if not failures:
             return
         failure = failures[-1]
-        when = f"within {self._settings.recovery_seconds} s after the faults"
+        when = after_faults(self._settings, "within")
         if failure.call in missing_calls(None):
-            note = f"{self._why_no_success(failure.call, when).rstrip('.')}. {SLOW_RECOVERY_ADVICE}"
+            note = self._why_no_success(failure.call, when)
         else:
             error = self._recorder.last_errors[failure.call][str(failure.member)].rstrip(".")
             note = f"no `{failure.call}` has succeeded at {failure.member} {when}, unlike at other members. "
             note += f"The last error: {error}. {_FOLLOWER_ADVICE}"
-        self._fail(violation(note, failure), ServiceNotReadyError)
+        details = error_lines("these calls", self._errors_of(self._clients, since))
+        fail_to_recover(note, self._settings, details=details, operations=self._recorder.ids_of([failure]))

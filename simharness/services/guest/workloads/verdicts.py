@@ -1,7 +1,7 @@
 """Fail a workload, with a proof for the report."""
 
 from collections.abc import Sequence
-from typing import Final, NoReturn
+from typing import NoReturn
 
 from simharness.processes.guest.error_marks import ErrorMark, add_mark
 from simharness.services.guest.peer_channel import record
@@ -11,8 +11,6 @@ from simharness.simulator.hosts.external import WORKLOAD_FAILED
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
 
-SLOW_RECOVERY_ADVICE: Final = "If the system only needs longer, raise `recovery_seconds`"
-
 
 def fail(
     note: str,
@@ -21,10 +19,11 @@ def fail(
     operations: Sequence[int] = (),
     reasons: Sequence[str] = (),
     statuses: Sequence[int] = (),
+    **other_fields: object,
 ) -> NoReturn:
     """Record the fields of `WorkloadFailed`, and raise. Failures with different error classes are shrunk separately."""
     cited_statuses = {"statuses": statuses} if statuses else {}
-    record(WORKLOAD_FAILED, note=note, operations=operations, reasons=reasons, **cited_statuses)
+    record(WORKLOAD_FAILED, note=note, operations=operations, reasons=reasons, **cited_statuses, **other_fields)
     error = error_class(note)
     add_mark(error, ErrorMark.WORKLOAD_VERDICT)
     raise error

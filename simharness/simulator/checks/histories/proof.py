@@ -79,6 +79,8 @@ class Proof(NamedTuple):
     """For a cycle, why each operation must precede the next one, and the last operation the first."""
     is_partial: bool = False
     """Whether the verdict may have had no room for all operations."""
+    details: Sequence[str] = ()
+    """Lines that precede the operations, such as the errors of a member that has not recovered."""
 
     @property
     def instants_ns(self) -> list[int]:
@@ -87,10 +89,10 @@ class Proof(NamedTuple):
         return sorted(event.at_ns for event in events if event is not None)
 
     def lines(self) -> list[str]:
-        """Return a title and the numbered operations, or nothing if there are no operations."""
+        """Return the details, and then a title and the numbered operations, if there are any."""
         if not self.operations:
-            return []
-        lines = ["proof:"]
+            return list(self.details)
+        lines = [*self.details, "proof:"]
         times_width = max(len(recorded.times) for recorded in self.operations)
         reason_by_number = dict(enumerate(self.reasons, 1))
         for number, recorded in enumerate(self.operations, 1):
@@ -165,7 +167,7 @@ def _proof_of_workload(violation: Mapping[str, Any], events: Sequence[Event]) ->
     operations = [operation_by_id[operation_id] for operation_id in violation["operations"]]
     polls = {event.event["id"]: event for event in events if event.kind == STATUS_EVENT}
     operations += [_as_operation(polls[poll_id]) for poll_id in violation.get("statuses", ())]
-    return Proof(violation["note"], operations, history, violation["reasons"])
+    return Proof(violation["note"], operations, history, violation["reasons"], details=violation.get("details", ()))
 
 
 def _as_operation(poll: Event) -> RecordedOperation:
