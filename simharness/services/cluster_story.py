@@ -11,18 +11,16 @@ from typing import Final, NamedTuple
 
 from simharness.processes.report.process_story import ProcessStory
 from simharness.processes.shared.service_events import LEADER_NAMED, TEST_BEGAN, TEST_PEER, ActionOutcome
-from simharness.report.story.failure_history import Examination, HistoryRow, Section
+from simharness.report.story.failure_history import HistoryRow, Section
 from simharness.report.story.fault_spans import FaultSpan
 from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.run_story import Period, distance_from
 from simharness.report.story.states import SampledStates
-from simharness.search.failures import Failure
 from simharness.services.member_periods import action_endings, action_periods, status_periods
 from simharness.services.server_logs import rank_log_lines
 from simharness.services.shared.operator_faults import OperatorAction
 from simharness.services.shared.service_table import table_of
 from simharness.simulator.checks.histories.operations import EVENT
-from simharness.simulator.hosts.kind import KindRegistry
 from simharness.support.units import seconds
 
 _MAX_LOG_LINES: Final = 30
@@ -93,12 +91,6 @@ class ClusterStory(ProcessStory):
     def charted_faults(self) -> Sequence[FaultSpan]:
         """Leave out the actions."""
         return [fault for fault in self.timeline.faults if not isinstance(fault.mutation, OperatorAction)]
-
-    def examine(self, failure: Failure, kinds: KindRegistry) -> Examination:
-        """Try more time, take stacks, and compare the logs with those of a passing run."""
-        from simharness.services.examination import examine  # noqa: PLC0415  # slow to import
-
-        return examine(failure, self.run.trace, kinds)
 
     def listed_faults(self, end_ns: int) -> list[FaultSpan]:
         """Add to each action that was not done why it was not."""

@@ -48,7 +48,7 @@ _DISTURBED_RUN: Final = (EngineAbort, OperationalError, OutsideError, RefusedErr
 
 
 def examine(failure: Failure, trace: Trace, kinds: KindRegistry) -> Examination:
-    """Make the runs that suit a failure. `trace` is that of its own run."""
+    """Implement the hook `examination`."""
     remarks: list[str] = []
     sections: list[Section] = []
     passing = None

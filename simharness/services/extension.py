@@ -10,6 +10,7 @@ PLUGIN = Plugin(
     },
     hooks={
         "coverage": "simharness.services.coverage:add_coverage",
+        "examination": "simharness.services.examination:examine",
         "failure": "simharness.services.failure:refine_failure",
         "story": "simharness.services.story:choose_story",
     },

@@ -6,7 +6,7 @@ import posixpath
 import shutil
 import stat
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from textwrap import shorten
 from typing import Final
@@ -77,7 +77,9 @@ def _replay(args: argparse.Namespace, scenario: Scenario, kinds: Kinds) -> Itera
         raise UsageError("--at", f"the run lasts at most {seconds(scenario.duration_ns)}")
     progress.show_status(f"replaying up to {'the end' if args.at is None else seconds(args.at)}")
     limits = Limits(args.max_dispatches, args.max_pending)
-    with listening(progress.step_of_run), stopped_run(scenario, kinds, args.at, limits) as run:
+    with ExitStack() as stack:
+        with listening(progress.step_of_run):
+            run = stack.enter_context(stopped_run(scenario, kinds, args.at, limits))
         progress.show_status("")
         if args.at is not None and args.at > run.now_ns + NS_PER_MS:  # reports round their times
             raise UsageError("--at", f"is too late; leave it out for the last moment. Here {_describe_end(run)}")

@@ -55,6 +55,8 @@ class PeerShell:
         self._scenario = scenario
         self._peer = peer
         self._is_interrupted = False
+        self._last_state = ("", "")
+        """The peer of the latest command, and why it was offline."""
 
     def run(self, words: Sequence[str]) -> int:
         """Run a command, and return its exit status.
@@ -63,8 +65,10 @@ class PeerShell:
             UsageError: If its program cannot start.
         """
         run = self._run
-        if reason := run.why_offline(self._peer):
-            print_error(f"({self._peer} {reason}, so the command has its files, but no network and no server)")
+        reason = run.why_offline(self._peer)
+        if reason and self._last_state != (self._peer, reason):
+            print_error(f"({self._peer} {reason}, so commands have its files, but no network and no server)")
+        self._last_state = (self._peer, reason)
         held_errors: list[bytes] = []  # until it is clear that they do not come from a failed start
 
         def write(stream: str, data: bytes) -> None:

@@ -14,13 +14,12 @@ from simharness.report.html.cluster_chart import cluster_chart
 from simharness.report.html.lanes import window_picture, zoomable_picture
 from simharness.report.html.templating import render
 from simharness.report.story import causes
-from simharness.report.story.failure_history import History
+from simharness.report.story.failure_history import Examination, History
 from simharness.report.story.record_text import describe_event, is_command
 from simharness.report.story.run_report import RunReport
 from simharness.report.story.run_story import LISTED_INFLUENCES, Story, peer_names, story_class
 from simharness.report.story.states import SampledStates, StateSpan, beliefs_of, sample_states, states_of
 from simharness.report.story.timeline import Timeline, TimeWindow
-from simharness.search.failures import Failure
 from simharness.search.shrink.causes import REDRAWN_RUNS, Explanation, causes_of
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.support.errors import UsageError
@@ -43,7 +42,7 @@ class RunPage:
         end_ns: The end of that span.
         only: If not empty, show only the messages and events of these peers.
         segments: Whether to show minor messages, such as TCP segments without a whole message.
-        examined: The failure that this run repeats, if the page may make further runs to explain it.
+        examination: What further runs have shown about the failure.
     """
 
     def __init__(
@@ -55,11 +54,11 @@ class RunPage:
         end_ns: int | None = None,
         only: Sequence[str] = (),
         segments: bool = False,
-        examined: Failure | None = None,
+        examination: Examination | None = None,
     ) -> None:
         self._run = run
         self._kinds = kinds
-        self._examined = examined
+        self._examination = examination or Examination()
         self._has_chosen_span = start_ns is not None or end_ns is not None
         self._story = story_class(run.trace.scenario)(run, only, segments=segments)
         self._window = self._story.timeline.around(start_ns, end_ns)
@@ -93,10 +92,7 @@ class RunPage:
         failure = self._run.first_failure
         if failure is None:
             return History()
-        history = self._story.history(self._samples, failure)
-        if self._examined is None:
-            return history
-        return history._replace(examination=self._story.examine(self._examined, self._kinds))
+        return self._story.history(self._samples, failure)._replace(examination=self._examination)
 
 
 def history_of(run: RunReport, kinds: KindRegistry) -> History:

@@ -24,7 +24,7 @@ from itertools import islice
 from typing import Final, NamedTuple
 
 from simharness.report.story.event_meaning import Role, meaning_of
-from simharness.report.story.failure_history import CustomReport, Examination, History, HistoryRow, Section
+from simharness.report.story.failure_history import CustomReport, History, HistoryRow, Section
 from simharness.report.story.fault_spans import FaultSpan, faults_of
 from simharness.report.story.flood import flood_rows
 from simharness.report.story.influences import Influence
@@ -44,7 +44,6 @@ from simharness.report.story.timeline import Timeline, distance_ns
 from simharness.search.failures import Failure
 from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.engine.records import ENGINE_EVENTS, OPERATION
-from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.external_peers import external_kind
 from simharness.simulator.plugins.hooks import Hook
 from simharness.simulator.scenario.assertions import MissedUpdate
@@ -244,11 +243,6 @@ class Story:
         """Return a peer's name with its role at a time, if that is known."""
         del at_ns
         return peer
-
-    def examine(self, failure: Failure, kinds: KindRegistry) -> Examination:
-        """Make the further runs that help to explain the failure of this run. They may take as long as it did."""
-        del failure, kinds
-        return Examination()
 
     # The page
 

@@ -13,7 +13,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import partial
 from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction, isroutine
 from subprocess import CalledProcessError, CompletedProcess
@@ -440,7 +440,10 @@ class World:
             durations = {"seconds": seconds, "timeout_seconds": timeout_seconds, "recovery_seconds": recovery_seconds}
             claims = {"followers_write": followers_write, "rules": rules, "available": available}
             settings = checked_settings(self._system, members, clients, **claims, **durations)
-            settings = settings._replace(recovery_seconds=recovery_seconds * self._inputs.recovery_factor)
+            settings = settings._replace(
+                recovery_seconds=recovery_seconds * self._inputs.recovery_factor,
+                has_own_faults=not isinstance(faults, FaultBlock | nullcontext | None),
+            )
             operator = _operator_of(self._system.services.get(settings.subject))
             run = WorkloadRun(workload, client, operator, settings=settings, inputs=self._inputs, inject=self.inject)
             if run.actions.names:

@@ -290,7 +290,9 @@ MISTAKES = {
     "no `write` has succeeded even without faults. The last error: ConnectionRefusedError: wrong port (at db)": with_client(
         write=refuse
     ),
-    "db does not answer the final reads even without faults": with_client(connect=refuse),
+    "even without faults, db does not answer the final reads (ConnectionRefusedError: wrong port)": with_client(
+        connect=refuse
+    ),
     "no `is_leader` has succeeded even without faults": with_client(is_leader=refuse),
     "instead of assigning it": with_client(connect=lambda self: setattr(self, "cas", print)),
     "Store has async methods, so write `async def read`": with_client(connect=AsyncClient.connect),

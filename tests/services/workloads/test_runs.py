@@ -98,12 +98,12 @@ def test_a_mistake_is_refused(message):
     [
         (
             "never recovers",
-            "ServiceNotReadyError: 3 s after the faults, db does not answer the final reads.*`recovery_seconds`",
+            "ServiceNotReadyError: 3 s after the faults, db does not answer the final reads, because it is powered off$",
         ),
         ("stays read-only", "ServiceNotReadyError: no `write` has succeeded within 3 s after the faults.* read-only"),
         (
             "never writes again",
-            "ServiceNotReadyError: no `write` has succeeded within 3 s after the faults.*`recovery_seconds`",
+            "ServiceNotReadyError: no `write` has succeeded within 3 s after the faults. The last error: Timeout",
         ),
         ("has a bug under faults", "^KeyError"),
         ("has a bug after its timeout", "^AssertionError: too late"),

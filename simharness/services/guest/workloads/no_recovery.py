@@ -84,7 +84,7 @@ def error_lines(what: str, errors: Mapping[str, Sequence[CallError]]) -> list[st
 def after_faults(settings: WorkloadSettings, preposition: str = "") -> str:
     """Return when the limit has passed, as in `30 s after the faults` or `within 30 s after the faults`."""
     seconds = f"{settings.recovery_seconds} s"
-    if call(GetFaultPeriods(time.monotonic_ns())):
+    if settings.has_own_faults or call(GetFaultPeriods(time.monotonic_ns())):
         return f"{preposition} {seconds} after the faults".lstrip()
     return f"{preposition or 'after'} {seconds} in a run without faults"
 

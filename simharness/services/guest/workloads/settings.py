@@ -37,6 +37,8 @@ class WorkloadSettings(NamedTuple):
     """The service whose replicas are exactly the members, if there is one."""
     rejoin_envs: Mapping[str, Mapping[str, str] | None]
     """The option `rejoin_env` of each member."""
+    has_own_faults: bool = False
+    """Whether the clients work in the user's own context manager, which may disturb the system in unseen ways."""
 
     def block_fields(self) -> dict[str, object]:
         """Return what the search learns from the workload's `FaultsBegan`."""
