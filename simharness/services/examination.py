@@ -52,10 +52,11 @@ def examine(failure: Failure, trace: Trace, kinds: KindRegistry) -> Examination:
     remarks: list[str] = []
     sections: list[Section] = []
     passing = None
-    for violation in trace.of_kind(WORKLOAD_FAILED)[:1]:
+    limit = next((violation.event.get("limit") for violation in trace.of_kind(WORKLOAD_FAILED)), None)
+    if limit:
         with suppress(*_DISTURBED_RUN):
-            remarks += _try_more_time(trace.scenario, violation.event.get("limit"), failure, kinds)
-    if failure.is_hang:
+            remarks += _try_more_time(trace.scenario, limit, failure, kinds)
+    if failure.is_hang and limit != "timeout_seconds":  # a member that keeps answering is not stuck
         with suppress(*_DISTURBED_RUN):
             sections += _stack_sections(trace.scenario, failure, kinds)
     for candidate in failure.nearest_passes:
@@ -69,9 +70,7 @@ def examine(failure: Failure, trace: Trace, kinds: KindRegistry) -> Examination:
     return Examination(remarks, sections, passing)
 
 
-def _try_more_time(scenario: Scenario, limit: str | None, failure: Failure, kinds: KindRegistry) -> Iterator[str]:
-    if limit is None:
-        return
+def _try_more_time(scenario: Scenario, limit: str, failure: Failure, kinds: KindRegistry) -> Iterator[str]:
     announce("repeating the failure with more time to recover")
     longer = replace(scenario, duration_ns=scenario.duration_ns * _RECOVERY_FACTOR)
     driver = Orchestrator(longer, RedrawnRoot(longer.seed), TrialConductor(), _RECOVERY_FACTOR)

@@ -53,9 +53,11 @@ def _with_ways_to_look(failure: Failure, run: FailedRun) -> Failure:
         failure = replace(failure, look_options=("--exec", peer))
     if run.error is None or run.error.host_id != TEST_PEER or not service_of:
         return failure
-    has_limit = any("limit" in record.event for record in events_of_kind(run.records, WORKLOAD_FAILED))
+    for violation in events_of_kind(run.records, WORKLOAD_FAILED):
+        if "limit" in violation.event:
+            return replace(failure, is_hang=True)
     title = f"{run.error.event.get('signature')}: {run.error.event.get('error')}"
-    return replace(failure, is_hang=has_limit or _NO_PROGRESS.search(title) is not None)
+    return replace(failure, is_hang=_NO_PROGRESS.search(title) is not None)
 
 
 def peers_named_in(text: str, peers: Sequence[str]) -> list[str]:

@@ -42,7 +42,7 @@ def _describe_outage(replica: Replica, since_ns: int, now_ns: int) -> str:
 
 
 def _describe_sockets(replica: Replica) -> str:
-    has_exited = replica.state is not ReplicaState.RUNNING
+    has_exited = replica.state not in (ReplicaState.RUNNING, ReplicaState.STOPPING)
     sockets = replica.host.last_listening if has_exited else replica.host.listening
     endpoints = [
         format_endpoint(address, port) + (" (other peers cannot reach that)" if is_loopback(address) else "")

@@ -10,7 +10,15 @@ from typing import Literal, NamedTuple
 from simharness.support.checked import checked
 
 HookName = Literal[
-    "decode_event", "describe_event", "coverage", "failure", "fault_timing", "job_context", "report_errors", "story"
+    "decode_event",
+    "describe_event",
+    "coverage",
+    "examination",
+    "failure",
+    "fault_timing",
+    "job_context",
+    "report_errors",
+    "story",
 ]
 """The hooks of the core; see `hooks.py`."""
 
