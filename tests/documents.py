@@ -32,6 +32,7 @@ PAGES = [
 STEPS = ("file", "edit", "play", "from")
 WITH_SERVERS = {
     "docs/tutorials/postgres.md": (("postgres", "psql"), ("psycopg",)),
+    "docs/how-to/debug_a_cluster.md": (("etcd", "etcdctl"), ()),
     "docs/how-to/run_real_servers.md": (("redis-server", "redis-cli"), ()),
 }
 """The pages that need servers and packages. The tests of executables follow them."""
