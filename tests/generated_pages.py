@@ -61,9 +61,9 @@ def help_texts(parser: argparse.ArgumentParser) -> dict[str, str]:
 def _syntax(action: argparse.Action) -> str:
     """Return an argument as it is typed. The formatter of argparse differs between versions of Python."""
     name = "{" + ",".join(action.choices) + "}" if action.choices else action.metavar
-    value = {None: f"{name}", 0: "", "?": f"[{name}]", "*": f"[{name}...]", "+": f"{name}...", 2: " ".join(name)}[
-        action.nargs
-    ]
+    if isinstance(name, tuple):
+        return f"{', '.join(action.option_strings)} {' '.join(name)}"
+    value = {None: f"{name}", 0: "", "?": f"[{name}]", "*": f"[{name}...]", "+": f"{name}..."}[action.nargs]
     return f"{', '.join(action.option_strings)} {value}".strip()
 
 

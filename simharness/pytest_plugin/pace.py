@@ -29,7 +29,8 @@ class Pace:
     """
 
     def __init__(self, limit_s: int | None, stats: SearchResult) -> None:
-        self._deadline_s = real_seconds() + limit_s if limit_s else None
+        self._began_s = real_seconds()
+        self._deadline_s = self._began_s + limit_s if limit_s else None
         self._examples_before = stats.counts.examples
         self._samples: deque[_Sample] = deque()
 
@@ -48,7 +49,10 @@ class Pace:
         while len(self._samples) > 1 and self._samples[1].examples <= examples // 2:
             self._samples.popleft()
         oldest = self._samples[0]
+        position = stats.list_progress()
+        examples_left = position.examples_left if position else 0
         if examples <= oldest.examples:
+            stats.list_seconds = round(examples_left * (now_s - self._began_s) / max(1, examples))
             return ""
         example_s = (now_s - oldest.at_s) / (examples - oldest.examples)
 
@@ -57,8 +61,7 @@ class Pace:
             search_s = self._deadline_s - now_s
         elif max_examples is not None:
             search_s = (max_examples - examples) * example_s
-        position = stats.list_progress()
-        list_s = position.examples_left * example_s if position else 0
+        list_s = examples_left * example_s
         stats.list_seconds = round(list_s)
 
         ends_with_list = position is not None and position.ends_search

@@ -10,7 +10,7 @@ from functools import cached_property
 from typing import Final, NamedTuple
 
 from simharness.processes.report.process_story import ProcessStory
-from simharness.processes.shared.service_events import LEADER_NAMED, TEST_BEGAN, TEST_PEER, ActionOutcome
+from simharness.processes.shared.service_events import FAULTS_BEGAN, LEADER_NAMED, TEST_BEGAN, TEST_PEER, ActionOutcome
 from simharness.report.story.failure_history import HistoryRow, Section
 from simharness.report.story.fault_spans import FaultSpan
 from simharness.report.story.run_report import FailedCheck, RunReport
@@ -21,6 +21,7 @@ from simharness.services.server_logs import rank_log_lines
 from simharness.services.shared.operator_faults import OperatorAction
 from simharness.services.shared.service_table import table_of
 from simharness.simulator.checks.histories.operations import EVENT
+from simharness.simulator.hosts.external import STATUS_EVENT
 from simharness.support.units import seconds
 
 _MAX_LOG_LINES: Final = 30
@@ -124,12 +125,16 @@ class ClusterStory(ProcessStory):
     def _leader_rows(self, proof_ns: Sequence[int]) -> list[HistoryRow]:
         """Return a row for each leader. The rows nearest to the proof rank first."""
         leaders = self._leaders
+        # Without statuses we know no groups, and the earlier leader may still lead its own shard.
+        has_roles = any("is_leader" in poll.event["status"] for poll in self.run.trace.of_kind(STATUS_EVENT))
+        is_named_by_test = not any(block.event.get("members") for block in self.run.trace.of_kind(FAULTS_BEGAN))
+        verb = "replaces" if has_roles or is_named_by_test else "claims the lead after"
         rows = []
         for index, leader in enumerate(leaders):
             text = f"is the leader{_of_group(leader.group)}"
             earlier = [other.member for other in leaders[:index] if other.group == leader.group]
             if earlier and earlier[-1] != leader.member:
-                text = f"replaces {earlier[-1]}" + (f" in group {leader.group}" if leader.group else "")
+                text = f"{verb} {earlier[-1]}" + (f" in group {leader.group}" if leader.group else "")
             successors = [other for other in leaders if (other.group, other.start_ns) == (leader.group, leader.end_ns)]
             if leader.end_ns < self.run.end_ns and not successors:
                 text += f", and has stepped down by {seconds(leader.end_ns)}"
@@ -149,7 +154,7 @@ class ClusterStory(ProcessStory):
                 instants_ns += [fault.start_ns, fault.end_ns]
         instants_ns.sort()
         start_ns = instants_ns[0]
-        if start_ns == end_ns:  # without an earlier instant, begin with the test
+        if start_ns == end_ns or not self.timeline.faults:  # without a fault, begin with the test
             start_ns = next((event.at_ns for event in trace.of_kind(TEST_BEGAN)), 0)
         events = [event for event in trace.events if event.host in self.members and start_ns <= event.at_ns <= end_ns]
         lines = rank_log_lines(events, instants_ns)[:_MAX_LOG_LINES]

@@ -93,7 +93,7 @@ def _stack_sections(scenario: Scenario, failure: Failure, kinds: KindRegistry) -
     peers = [
         peer.id
         for peer in scenario.peers
-        if peer.id in service_of and peer.kind == EXECUTABLE_KIND and KIND.may_give_stacks(peer.kind_config)
+        if peer.id in service_of and (peer.kind != EXECUTABLE_KIND or KIND.may_give_stacks(peer.kind_config))
     ]
     if not peers:
         return

@@ -9,7 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from simharness.processes.faults.delays import Stall
-from simharness.processes.shared.program_events import EXECUTABLE_KIND, NO_RETURN
+from simharness.processes.shared.program_events import NO_RETURN
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.search.failures import Failure
 from simharness.search.verdict_failure import FailedRun, events_of_kind
@@ -46,7 +46,7 @@ def refine_failure(failure: Failure, run: FailedRun | None) -> Failure:
 def _with_ways_to_look(failure: Failure, run: FailedRun) -> Failure:
     """Note whether a service has made no progress, and offer a shell on a member of a cluster."""
     service_of = table_of(failure.scenario).service_by_peer()
-    servers = [peer.id for peer in failure.scenario.peers if peer.id in service_of and peer.kind == EXECUTABLE_KIND]
+    servers = list(service_of)
     has_replicas = len(set(service_of.values())) < len(service_of)
     if servers and (has_replicas or run.proof):
         peer = next(iter(peers_named_in(failure.headline, servers)), servers[0])

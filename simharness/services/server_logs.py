@@ -25,6 +25,7 @@ _FEW_LINES: Final = 6
 _TOPICS: Final = (
     r"leader|master|primary|follower|replica|standby|candidate|quorum",
     r"became|elect\w*|leading|following|looking|promot\w*|failover|step\w* down",
+    r"migrat\w*|reconfigur\w*|rebalanc\w*|evict\w*|orphan\w*",
     r"term|epoch|commit\w*|index",
     r"warn\w*|error|fatal|panic|exception|fail\w*|corrupt\w*|ended",
     r"lost|timed out|too long|disconnect\w*",

@@ -15,7 +15,7 @@ from simharness.cli import arguments, progress
 from simharness.cli.commands.run_command import load_files
 from simharness.cli.exit_codes import PASSED
 from simharness.cli.stdio import print_error
-from simharness.processes.commands.peer_shell import PeerShell, require_executable
+from simharness.processes.commands.peer_shell import PeerShell, require_process
 from simharness.processes.executable.stopped_run import StoppedRun, find_program, stopped_run
 from simharness.processes.report.program_report import failure_title
 from simharness.processes.shared.service_events import TEST_REJECTED
@@ -54,7 +54,7 @@ def look_inside(args: argparse.Namespace, kinds: Kinds) -> int:
     for note in loaded.changed_inputs():
         print_error(f"({note})")
     peer = args.export[0] if args.export else getattr(args, name)
-    require_executable(scenario, peer, option)
+    require_process(scenario, peer, option)
     if args.export:
         return _export(args, scenario, kinds, peer, Path(args.export[1]))
     if args.stacks:

@@ -1,29 +1,28 @@
 """Connect the commands of `simharness run --exec` to the user's terminal.
 
-The shell runs each line in a new `sh`, so that a session outlives the restarts of its peer. A file in the peer's
-`/dev/shm` carries the variables and the working directory from one line to the next.
+The shell runs each line in a new `sh`, so that a session outlives the restarts of its peer. At its exit, that `sh`
+prints a mark and its variables, which include the working directory. The next line on that peer begins with them.
 """
 
 import signal
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Final
 
 from simharness.cli.stdio import print_error
-from simharness.processes.executable.stopped_run import StoppedRun, executables_of
+from simharness.processes.executable.stopped_run import StoppedRun, process_peers
 from simharness.processes.host.terminal import read_line, user_terminal
-from simharness.processes.shared.program_events import PROGRAM_KIND
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import UsageError
 from simharness.support.run_context.debugging import current_debugging
 from simharness.support.units import seconds
 
-_RUN_LINE: Final = """\
-[ -f /dev/shm/.shell ] && . /dev/shm/.shell && cd "$PWD"
-trap 'export -p >/dev/shm/.shell' EXIT
-set -a
-eval "$1"
+_STATE_MARK: Final = b"\0shell state\0"
+_RUN_LINE: Final = r"""
+eval "$SHELL_STATE"; cd "$PWD" 2>/dev/null; unset SHELL_STATE; exec 9>&1
+trap 'printf "\000shell state\000%s" "$(export -p)" >&9' EXIT
+set -a; eval "$1"
 """
 _GREETING: Final = """\
 Each line runs in `sh` on the peer. Virtual time stands still at the prompt, and passes while a command runs.
@@ -32,19 +31,14 @@ _KILLED: Final = 128 + signal.SIGKILL
 _INTERRUPTED: Final = 128 + signal.SIGINT
 
 
-def require_executable(scenario: Scenario, peer: str, option: str) -> None:
+def require_process(scenario: Scenario, peer: str, option: str) -> None:
     """Check that commands can run on a peer.
 
     Raises:
         UsageError: If they cannot.
     """
-    choices = executables_of(scenario)
-    if peer in choices:
-        return
-    if any(each.id == peer and each.kind == PROGRAM_KIND for each in scenario.peers):
-        remedy = "Use --debug, or give a service `executable=True` and search again"
-        raise UsageError(option, f"{peer} runs as a Python program, and not as an executable. {remedy}")
-    raise UsageError(option, f"{peer!r} is no peer that runs an executable: {', '.join(choices) or 'there is none'}")
+    if peer not in (choices := process_peers(scenario)):
+        raise UsageError(option, f"{peer!r} is no peer that runs a process: {', '.join(choices) or 'there is none'}")
 
 
 class PeerShell:
@@ -55,30 +49,37 @@ class PeerShell:
         self._scenario = scenario
         self._peer = peer
         self._is_interrupted = False
-        self._last_state = ("", "")
+        self._states: dict[str, str] = {}
+        """For each peer, the commands that restore the variables of its shell."""
+        self._last_target = ("", "")
         """The peer of the latest command, and why it was offline."""
 
-    def run(self, words: Sequence[str]) -> int:
-        """Run a command, and return its exit status.
+    def run(self, words: Sequence[str], env: Mapping[str, str] | None = None) -> int:
+        """Run a command, with `env` in addition to the peer's variables, and return its exit status.
 
         Raises:
             UsageError: If its program cannot start.
         """
         run = self._run
         reason = run.why_offline(self._peer)
-        if reason and self._last_state != (self._peer, reason):
+        if reason and self._last_target != (self._peer, reason):
             print_error(f"({self._peer} {reason}, so commands have its files, but no network and no server)")
-        self._last_state = (self._peer, reason)
+        self._last_target = (self._peer, reason)
         held_errors: list[bytes] = []  # until it is clear that they do not come from a failed start
+        state: list[bytes] = []
 
         def write(stream: str, data: bytes) -> None:
-            if stream == "stderr" and data.startswith(f"cannot run {words[0]}: ".encode(errors="replace")):
+            if env is not None and stream == "stdout" and (state or data.startswith(_STATE_MARK)):
+                state.append(data.removeprefix(_STATE_MARK))
+            elif stream == "stderr" and data.startswith(f"cannot run {words[0]}: ".encode(errors="replace")):
                 held_errors.append(data)
             else:
                 self._write(stream, data)
 
         with self._catching_ctrl_c():
-            end = run.run_command(self._peer, words, write, lambda: self._is_interrupted)
+            end = run.run_command(self._peer, words, write, lambda: self._is_interrupted, env)
+        if state:
+            self._states[self._peer] = b"".join(state).decode(errors="replace")
         if not end.has_executed:
             raise UsageError("--exec", f"{self._peer} {b''.join(held_errors).decode(errors='replace').strip()}")
         self._write("stderr", b"".join(held_errors))
@@ -131,7 +132,7 @@ class PeerShell:
 
     def _move_to(self, peer: str) -> None:
         try:
-            require_executable(self._scenario, peer, "peer")
+            require_process(self._scenario, peer, "peer")
         except UsageError as error:
             if not sys.stdin.isatty():  # the rest of a script would run on the wrong peer
                 raise
@@ -141,7 +142,10 @@ class PeerShell:
 
     def _run_line(self, line: str) -> int:
         had_ended = self._run.end_ns is not None
-        status = self.run(["/bin/sh", "-c", _RUN_LINE, "sh", line.replace("\0", "")])
+        status = self.run(
+            ["/bin/sh", "-c", _RUN_LINE, "sh", line.replace("\0", "")],
+            {"SHELL_STATE": self._states.get(self._peer, "")},
+        )
         if not had_ended and (end_ns := self._run.end_ns) is not None:
             print_error(f"(the saved run has ended at {seconds(end_ns)}. The peers run on)")
         return status

@@ -40,14 +40,24 @@ from simharness.processes.host.process_host import (
 from simharness.processes.shared.env_files import public_digest
 from simharness.processes.shared.module_search import wrong_preload
 from simharness.processes.shared.outside import reporting_full_disk
-from simharness.processes.shared.process_protocol import TurnEnd, TurnStart
+from simharness.processes.shared.process_protocol import StackDump, TurnEnd, TurnStart
 from simharness.processes.shared.program_events import EXECUTABLE_KIND, PROGRAM_STARTED
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.processes.shared.table_changes import SqliteReply
 from simharness.processes.tracer.shared import site_hook
 from simharness.processes.tracer.shared.client import TracerRequest
 from simharness.processes.tracer.shared.installed import is_this_python
-from simharness.processes.tracer.shared.protocol import AskSqlite, Boot, DiskPowerCut, Examine, Image, Reply, Stop, Turn
+from simharness.processes.tracer.shared.protocol import (
+    HOME,
+    AskSqlite,
+    Boot,
+    DiskPowerCut,
+    Examine,
+    Image,
+    Reply,
+    Stop,
+    Turn,
+)
 from simharness.processes.tracer.shared.unshared_imports import MANY_MODULES, StartCost
 from simharness.simulator.disk.interface import Disk
 from simharness.simulator.hosts.host import Host, HostContext
@@ -172,6 +182,34 @@ def _build_boot_request(context: HostContext, words: Sequence[str], image: Image
     )
 
 
+def _as_debug_request(start: Boot, config: Mapping[str, Any]) -> Boot:
+    """Turn the request that starts a peer into one for a debug command on its disk. The caller adds the command."""
+    # The copies of this template only execute a program, and may write to no real path.
+    template = command.template_for(start.program, config, None)
+    return msgspec.structs.replace(
+        start,
+        debugged_disk=start.disk,
+        template=msgspec.structs.replace(template, writable=(), visible=(*template.visible, *template.writable)),
+        command=(),
+        python=None,
+        children=(),
+        sidecar=None,
+        has_new_disk=False,
+        records_origins=False,
+    )
+
+
+def debug_request_for_copy(context: HostContext, directory: Path) -> Boot:
+    """Return the request for a debug command on a copy of a directory, with the settings of a peer that is no executable."""
+    common = {name: value for name, value in context.config.items() if name in ProcessConfig.__struct_fields__}
+    defaults = msgspec.to_builtins(ExecutableConfig(command=["sh"]))
+    config = {name: value for name, value in defaults.items() if value is not None} | common
+    image = command.image_of({HOME: str(directory)})
+    peers = tuple([peer.id for peer in context.peers])
+    start = _build_boot_request(msgspec.structs.replace(context, config=config), ["sh"], image, peers)
+    return _as_debug_request(start, config)
+
+
 class ExecutableHost(ProcessHost):
     """The processes of an executable, from `start` to `close`."""
 
@@ -253,25 +291,11 @@ class ExecutableHost(ProcessHost):
         else:
             start = self._boot_at(now_ns, boot_ns, 0)
             start = msgspec.structs.replace(start, is_rebooted=False, power_cut=None, corruptions=())
-        # The copies of this template only execute a program, and may write to no real path.
-        template = command.template_for(start.program, context.config, None)
-        return msgspec.structs.replace(
-            start,
-            debugged_disk=start.disk,
-            template=msgspec.structs.replace(template, writable=(), visible=(*template.visible, *template.writable)),
-            command=(),
-            python=None,
-            children=(),
-            sidecar=None,
-            has_new_disk=False,
-            records_origins=False,
-        )
+        return _as_debug_request(start, context.config)
 
-    @property
-    def wall_offset_ns(self) -> int:
-        """How far the machine's wall clock is ahead of the engine's time."""
-        clock = self._context.clock
-        return clock.wall_ns - clock.now_ns
+    def dump_stacks(self) -> Sequence[StackDump]:
+        """Return a dump for each process. That ends those of Go."""
+        return self.send(Examine(self._peer.disk, "stacks")).stacks
 
     def send(self, request: TracerRequest) -> Reply:
         """Send a request outside of a turn."""

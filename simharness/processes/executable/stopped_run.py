@@ -1,27 +1,34 @@
-"""Replay a scenario up to some moment, and look inside its executables: their files, their stacks, or a command's output.
+"""Replay a scenario up to some moment, and look inside its processes: their files, their stacks, or a command's output.
 
 Nothing differs from an ordinary replay before that moment. A command takes virtual time, in which the rest of
 the run continues with all its faults. The run stays open beyond its own end, so the servers still answer then.
 
 A peer that is off or paused cannot run anything. Its commands get a *spare machine*, which has the peer's disk and no
-network. The spare machine is unknown to the engine, so this module runs its turns.
+network. The spare machine is unknown to the engine, so this module runs its turns. The commands of a Python program
+always run there, on a copy of its files, and get its network from `program_bridge.py`.
 """
 
 import os
 import posixpath
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from simharness.processes.executable import command
-from simharness.processes.executable.kind import ExecutableHost
-from simharness.processes.host.process_host import TurnRequested
-from simharness.processes.shared.process_protocol import CommandProgress, TurnStart
-from simharness.processes.shared.program_events import EXECUTABLE_KIND
+from simharness.processes.executable.cold_run import ColdRun
+from simharness.processes.executable.kind import ExecutableHost, debug_request_for_copy
+from simharness.processes.executable.program_bridge import LOOPBACK_PEER, ProgramBridge
+from simharness.processes.executable.tracer_process import tracer
+from simharness.processes.host.process_host import ProcessHost, TurnRequested
+from simharness.processes.shared.process_protocol import CommandProgress, StackDump, TurnStart
+from simharness.processes.shared.program_events import PROCESS_KINDS
+from simharness.processes.tracer.shared.client import TracerRequest
 from simharness.processes.tracer.shared.installed import find_installed
-from simharness.processes.tracer.shared.protocol import Boot, DiskEntry, Examine, Reply, StackDump, Stop, Turn
+from simharness.processes.tracer.shared.peer_disk import walk
+from simharness.processes.tracer.shared.protocol import HOME, Boot, DiskEntry, Examine, Reply, Stop, Turn
 from simharness.simulator.engine.execution import Limits
 from simharness.simulator.engine.peer_state import NEVER
 from simharness.simulator.hosts.kind import KindRegistry
@@ -33,6 +40,7 @@ from simharness.support.run_context.process_snapshots import using_snapshots
 
 _SPARE_MACHINE: Final = -2
 """Its number in requests. No peer has this index."""
+_Send = Callable[[TracerRequest], Reply]
 
 
 class CommandEnd(NamedTuple):
@@ -43,9 +51,9 @@ class CommandEnd(NamedTuple):
     has_executed: bool = True
 
 
-def executables_of(scenario: Scenario) -> list[str]:
+def process_peers(scenario: Scenario) -> list[str]:
     """Return the peers into which a `StoppedRun` can look."""
-    return [peer.id for peer in scenario.peers if peer.kind == EXECUTABLE_KIND]
+    return [peer.id for peer in scenario.peers if peer.kind in PROCESS_KINDS]
 
 
 def find_program(scenario: Scenario, peer: str, name: str) -> str | None:
@@ -106,58 +114,89 @@ class StoppedRun:
             return "has not started yet"
         return "is paused" if self._engine.paused_until_ns(peer) > self.now_ns else ""
 
-    def _host(self, peer: str) -> ExecutableHost:
+    def _host(self, peer: str) -> ProcessHost:
         host: Any = self._engine.host_of(peer)
-        assert isinstance(host.process_host, ExecutableHost)
+        assert isinstance(host.process_host, ProcessHost)
         return host.process_host
 
-    def _request(self, peer: str) -> Boot:
-        return self._host(peer).debug_request(self.now_ns, is_dead=peer in self._engine.dead_peers())
+    def _directory_of_program(self, host: Any) -> Path:
+        return Path(host.directory(is_dead=host.id in self._engine.dead_peers()))
+
+    def _request(self, host: ProcessHost) -> Boot:
+        """Return the request for a command on a peer, without the command."""
+        if isinstance(host, ExecutableHost):
+            return host.debug_request(self.now_ns, is_dead=host.id in self._engine.dead_peers())
+        request = debug_request_for_copy(host.context, self._directory_of_program(host))
+        own_ports = [] if self.why_offline(host.id) else sorted({port for _, port in host.listening})
+        return replace(
+            request,
+            peers=(*request.peers, LOOPBACK_PEER),
+            forwarded_ports={**host.context.config.get("forwarded_ports", {}), LOOPBACK_PEER: own_ports},
+            seed=self.now_ns,  # so that it takes other ports than the command before it
+            now_ns=self.now_ns,
+            boot_ns=host.boots.boot_ns or 0,
+        )
 
     def working_directory(self, peer: str) -> str:
         """Return the directory in which the peer's commands start."""
-        return self._request(peer).template.working_directory
+        host = self._host(peer)
+        return self._request(host).template.working_directory if isinstance(host, ExecutableHost) else HOME
 
     def stacks(self, peer: str) -> Sequence[StackDump]:
-        """Return where the threads of a peer wait. That ends its Go programs, so only more stacks may follow."""
+        """Return where the threads of a peer wait. The run cannot continue after that, but other peers can be asked."""
         host = self._host(peer)
-        return host.send(Examine(self._request(peer).disk, "stacks")).stacks if host.is_running else ()
+        return host.dump_stacks() if host.is_running else ()
 
     def files(self, peer: str) -> Sequence[DiskEntry]:
         """Return the peer's files. Their real paths are valid until the run continues."""
-        with self._spare_machine(peer, self._request(peer)) as host:
-            return host.send(Examine(_SPARE_MACHINE, "files")).files
-
-    @contextmanager
-    def _spare_machine(self, peer: str, request: Boot) -> Iterator[ExecutableHost]:
         host = self._host(peer)
-        _require_success(host.send(replace(request, disk=_SPARE_MACHINE)))
-        yield host
-        host.send(Stop(_SPARE_MACHINE))
+        if isinstance(host, ExecutableHost):
+            with _spare_machine(host, self._request(host)) as send:
+                return send(Examine(_SPARE_MACHINE, "files")).files
+        root = str(self._directory_of_program(host))
+        return [
+            DiskEntry(os.fsencode(HOME + path.removeprefix(root)), os.fsencode(path), status.st_mtime_ns)
+            for path, status in [(root, os.lstat(root)), *walk(root)]
+        ]
 
     def run_command(
-        self, peer: str, words: Sequence[str], write: Callable[[str, bytes], None], is_interrupted: Callable[[], bool]
+        self,
+        peer: str,
+        words: Sequence[str],
+        write: Callable[[str, bytes], None],
+        is_interrupted: Callable[[], bool],
+        env: Mapping[str, str] | None = None,
     ) -> CommandEnd:
         """Run a command on a peer, and let the run continue until the command has ended.
 
         Args:
-            peer: One of `executables_of`.
+            peer: One of `process_peers`.
             words: The command. The first word is a result of `find_program`.
             write: Gets each piece of output, after `stdout` or `stderr`.
             is_interrupted: Is asked often. Once it returns True, the command is killed.
+            env: Variables in addition to those of the peer.
         """
-        request = self._request(peer)
+        host = self._host(peer)
+        request = self._request(host)
         # The user's own tools may be anywhere on their PATH.
         tool_folders = [folder for folder in os.get_exec_path() if posixpath.isabs(folder)]
         path = ":".join(dict.fromkeys([*request.env["PATH"].split(":"), *tool_folders]))
         visible = command.visible_entries([words[0], os.path.realpath(words[0]), *tool_folders])
         request = replace(
-            request, program=words[0], command=tuple(words), env=request.env | {"PATH": path}, debug_visible=visible
+            request,
+            program=words[0],
+            command=tuple(words),
+            env={**request.env, "PATH": path, **(env or {})},
+            debug_visible=visible,
         )
-        if self.why_offline(peer):
-            with self._spare_machine(peer, request) as host:
-                return _follow(self._spare_turns(host, is_interrupted), write)
-        return _follow(self._own_turns(self._host(peer), request, is_interrupted), write)
+        if isinstance(host, ExecutableHost) and not self.why_offline(peer):
+            return _follow(self._own_turns(host, request, is_interrupted), write)
+        bridge = None
+        if not self.why_offline(peer):
+            bridge = ProgramBridge(next((other.id for other in self._scenario.peers if other.id != peer), None))
+            host.boots.divert = bridge.divert  # it stays, so that late replies do not reach the program
+        with _spare_machine(host, request) as send:
+            return _follow(self._spare_turns(host, send, bridge, is_interrupted), write)
 
     def _own_turns(
         self, host: ExecutableHost, request: Boot, is_interrupted: Callable[[], bool]
@@ -176,26 +215,47 @@ class StoppedRun:
             while host.command_progress:
                 yield host.command_progress.pop(0)
 
-    def _spare_turns(self, host: ExecutableHost, is_interrupted: Callable[[], bool]) -> Iterator[CommandProgress]:
+    def _spare_turns(
+        self, host: ProcessHost, send: _Send, bridge: ProgramBridge | None, is_interrupted: Callable[[], bool]
+    ) -> Iterator[CommandProgress]:
         """Yield what a command does on the spare machine. The engine keeps pace with it."""
-        wake_ns: int | None = self.now_ns
+        engine = self._engine
+        clock = host.context.clock
+        received = [] if bridge is None else bridge.received
+        wake_ns = self.now_ns
         while True:
-            if wake_ns is None or is_interrupted():  # without a timer, nothing can wake it
-                host.send(Examine(_SPARE_MACHINE, "interrupt"))
+            waits_forever = wake_ns == NEVER and (bridge is None or engine.next_ns == NEVER)
+            if waits_forever or is_interrupted():
+                send(Examine(_SPARE_MACHINE, "interrupt"))
                 wake_ns = self.now_ns
-            self._advance(min(wake_ns, self._engine.next_ns))
-            if self.now_ns >= wake_ns:
-                turn = TurnStart(self.now_ns, self.now_ns + host.wall_offset_ns)
-                end = _require_success(host.send(Turn(_SPARE_MACHINE, turn, asks_before_changes=False))).end
-                assert end is not None
-                assert end.command is not None
-                wake_ns = end.wake_ns
-                yield end.command
+            self._advance(min(wake_ns, engine.next_ns))
+            if self.now_ns < wake_ns and not received:
+                continue
+            turn = TurnStart(self.now_ns, self.now_ns + clock.wall_ns - clock.now_ns, tuple(received))
+            received.clear()
+            end = _require_success(send(Turn(_SPARE_MACHINE, turn, asks_before_changes=False))).end
+            assert end is not None
+            assert end.command is not None
+            for notice in () if bridge is None else bridge.notices_for(end.packets):
+                engine.notify_at(host.id, notice, self.now_ns + 1)
+            wake_ns = NEVER if end.wake_ns is None else end.wake_ns
+            yield end.command
 
     def _advance(self, at_ns: int) -> None:
         while self._engine.next_ns <= at_ns:  # the end of the run interrupts `run_until`
             self._engine.run_until(at_ns + 1)
         self.now_ns = max(self.now_ns, at_ns)
+
+
+@contextmanager
+def _spare_machine(host: ProcessHost, request: Boot) -> Iterator[_Send]:
+    with ExitStack() as stack:
+        send: _Send = (
+            host.send if isinstance(host, ExecutableHost) else stack.enter_context(closing(ColdRun(tracer()))).ask
+        )
+        _require_success(send(replace(request, disk=_SPARE_MACHINE)))
+        yield send
+        send(Stop(_SPARE_MACHINE))
 
 
 def _follow(turns: Iterator[CommandProgress], write: Callable[[str, bytes], None]) -> CommandEnd:

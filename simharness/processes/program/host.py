@@ -15,7 +15,9 @@ import shutil
 import signal
 import tempfile
 import weakref
+from collections.abc import Sequence
 from contextlib import suppress
+from copy import copy
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -30,9 +32,9 @@ from simharness.processes.host.process_host import ESCAPED, Boots, ProcessHost
 from simharness.processes.program.template_process import ProgramProcess, TemplateProcess
 from simharness.processes.shared.env_files import variables_of
 from simharness.processes.shared.outside import require_space, signal_error
-from simharness.processes.shared.process_protocol import DisconnectedError, ProgramStart, TurnEnd, TurnStart
+from simharness.processes.shared.process_protocol import DisconnectedError, ProgramStart, StackDump, TurnEnd, TurnStart
 from simharness.processes.shared.program_events import PROGRAM_FILES_UNSEEN, PROGRAM_KIND, data_lost_event
-from simharness.processes.shared.stack_dump import location_in
+from simharness.processes.shared.stack_dump import location_in, with_tasks
 from simharness.processes.shared.sync_times import SyncTimes
 from simharness.simulator.disk.interface import Disk
 from simharness.simulator.hosts.external import SHARES_IMPORTS, STALE_IMPORT
@@ -67,6 +69,8 @@ class PeerFiles:
             directory.chmod(0o755)  # whatever the umask of the shell is
         self.disk = ProgramDisk(self.directory, scratch)
         self.boots = Boots(disk)
+        self.early_damage: tuple[int, list[dict[str, Any]]] | None = None
+        """Set if a user has looked at the files of the dead peer: the number of corruptions applied, and the events."""
 
 
 class ProgramHost(ProcessHost):
@@ -152,8 +156,10 @@ class ProgramHost(ProcessHost):
 
     def _recover_disk(self) -> list[dict[str, Any]]:
         """Apply a preceding power cut, corruption or reboot to the files. Return the events that list the damage."""
-        events = []
-        power_cut = self._power_cut
+        early_damage = self._files.early_damage
+        self._files.early_damage = None
+        corruption_count, events = early_damage or (0, [])
+        power_cut = None if early_damage else self._power_cut
         disk_log = self._files.disk.log
         if power_cut is not None:
             losses = disk_log.lose_power(
@@ -161,11 +167,29 @@ class ProgramHost(ProcessHost):
             )
             if losses:
                 events.append(data_lost_event(losses))
-        damages = [corrupt_file(self._files.directory, fault) for fault in self._corruptions]
+        damages = [corrupt_file(self._files.directory, fault) for fault in self._corruptions[corruption_count:]]
         events += [damage.event() for damage in damages if damage]
         if self._is_rebooted:
             disk_log.restart()
         return events
+
+    def directory(self, *, is_dead: bool) -> Path:
+        """Return the real directory of the peer's files. If the peer is dead, they get the damage of its next start now."""
+        if is_dead:
+            files = copy(self._files)
+            files.boots = copy(files.boots)
+            context = msgspec.structs.replace(self._context, instance=self._context.instance + 1)
+            successor = ProgramHost(context, self._template, files)
+            self._files.early_damage = (len(successor._corruptions), successor._recover_disk())
+        return self._files.directory
+
+    def dump_stacks(self) -> Sequence[StackDump]:
+        """Return the stacks of the program's threads, and where its tasks wait."""
+        if self._process is None or self._ended:
+            return ()
+        self._template.dump_stacks(self._process)
+        dump = _read_dump(self._process)
+        return [StackDump(self._name, "python", with_tasks(dump, self._waiting_places(self._now_ns)))]
 
     def close(self) -> None:
         """Kill the process, after checking that no background thread of a C library has escaped."""
@@ -291,11 +315,15 @@ def _describe_stuck(template: TemplateProcess, process: ProgramProcess, seconds:
 
 
 def _read_location(process: ProgramProcess) -> str:
-    """Read the stack dump that follows `DUMP_SIGNAL`. Return ` at FILE:LINE ...`, or "" if unknown."""
+    """Return ` at FILE:LINE ...` from the dump that follows `DUMP_SIGNAL`, or "" if unknown."""
+    return location_in(_read_dump(process))
+
+
+def _read_dump(process: ProgramProcess) -> str:
     text = ""
     poll = select.poll()
     poll.register(process.channel.descriptor, select.POLLIN)
     with suppress(DisconnectedError):
         while poll.poll(_DUMP_SILENCE_MS if text else _DUMP_START_MS):
             text += process.channel.receive_text()
-    return location_in(text)
+    return text

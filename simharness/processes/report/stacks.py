@@ -7,8 +7,7 @@ from itertools import takewhile
 from pathlib import PurePosixPath
 from typing import Final, NamedTuple
 
-from simharness.processes.tracer.shared.protocol import StackDump
-from simharness.support.own_package import is_harness_file
+from simharness.processes.shared.process_protocol import StackDump
 
 _GO_HEADER: Final = re.compile(r"goroutine \d+ .*?\[([^],]*).*\]:")
 _GO_FRAME: Final = re.compile(r"^(?!created by )(\S+)\(.*\)\n\t(\S+:\d+)", re.MULTILINE)
@@ -68,7 +67,6 @@ def stacks_in(dump: StackDump) -> Iterator[Stack]:
             frames = [
                 _Frame(function, f"{file}:{line}", is_library=_is_standard_library(file))
                 for file, line, function in _PYTHON_FRAME.findall(block)
-                if not is_harness_file(file)
             ]
             yield from _stack(frames, "thread")
             tasks = [line.removeprefix("task ") for line in block.splitlines() if line.startswith("task ")]

@@ -1,14 +1,33 @@
-"""Parse a `faulthandler` dump, to tell the user where a process that never waits is stuck."""
+"""Read a `faulthandler` dump, to tell the user where a Python process is stuck."""
 
 import linecache
 import re
+from collections.abc import Iterable
 from typing import Final
 
 from simharness.processes.shared.frames import CodeOrigin, SourceLine, nearest
+from simharness.support.own_package import is_harness_file
 
 _FRAME: Final = re.compile(r'  File "([^"]+)", line (\d+) in (.+)')
 _WAITING_FUNCTIONS: Final = ("_hand_over", "_run_and_join")
 """The scheduler functions in which all threads of a `program` wait, except for the running thread."""
+
+
+def with_tasks(dump: str, places: Iterable[str]) -> str:
+    """Return a dump without our own frames and the threads' addresses, followed by the asyncio tasks among the `places` of an inspection.
+
+    The thread of an event loop says nothing about its tasks.
+    """
+    threads = [
+        [frame[0] for frame in _FRAME.finditer(thread) if not is_harness_file(frame[1])]
+        for thread in dump.split("\n\n")
+    ]
+    blocks = [
+        [f"Thread {number} (most recent call first):", *frames]
+        for number, frames in enumerate(filter(None, threads), 1)
+    ]
+    blocks.append([place for place in places if place.startswith("task ")])
+    return "\n\n".join("\n".join(block) for block in blocks if block) + "\n"
 
 
 def location_in(dump: str) -> str:

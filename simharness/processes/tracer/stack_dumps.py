@@ -8,10 +8,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal
 
+from simharness.processes.shared.process_protocol import StackDump
+from simharness.processes.shared.stack_dump import with_tasks
 from simharness.processes.tracer.calls import signals
 from simharness.processes.tracer.go_runtime import GO_SECTION
 from simharness.processes.tracer.shared.guest_script import DUMP_ALL_THREADS
-from simharness.processes.tracer.shared.protocol import StackDump
 from simharness.processes.tracer.symbols import has_section
 from simharness.processes.tracer.threads import Process, signal_bit
 
@@ -44,15 +45,15 @@ def dump_stacks(machine: "ExecutableMachine") -> tuple[StackDump, ...]:
         signals.send(process.threads[0], _SIGNALS[runtime])
     _run_until_written(machine, list(runtimes))
 
-    # The thread of an event loop says nothing about its tasks.
     places = machine.python.inspections.inspect("end", [process for process in runtimes if process.is_warm])
     dumps = []
     for process in processes:
         if not process.stack_dump:
             dumps.append(StackDump(process.name, "", waits[process]))
             continue
-        tasks = "".join(f"{place}\n" for place in places.get(process, ()) if place.startswith("task "))
-        text = process.stack_dump.decode(errors="replace") + (tasks and f"\n{tasks}")
+        text = process.stack_dump.decode(errors="replace")
+        if runtimes[process] == "python":
+            text = with_tasks(text, places.get(process, ()))
         dumps.append(StackDump(process.name, runtimes[process], text))
     return tuple(dumps)
 

@@ -123,6 +123,26 @@ def test_a_command_can_look_at_a_peer_that_has_exited():
         assert output_of(run, "a", "mkfifo pipe; cat pipe") == ("", 137), "nothing could ever open the pipe"
 
 
+def test_a_program_has_its_files_its_network_and_its_stacks():
+    faults = (
+        sim.fault.Partition(at_ns=4 * S, peers_a=("a",), peers_b=("b",)),
+        sim.fault.DiskCorruption(at_ns=8 * S, peer="a", duration_ns=S, file=0, position_ppm=0),
+    )
+    scenario = scenario_of(
+        {peer: {"entry": "tests.processes.apps.file_server:main"} for peer in "ab"}, mutations=faults
+    )
+    ask = "python -c 'import sys, urllib.request as u; print(u.urlopen(sys.argv[1], timeout=1).read().decode())' 2>/dev/null"
+    with at(scenario, 1) as run:
+        lines = [f"{ask} http://{host}:8000/name" for host in ("localhost", "a", "b")]
+        assert output_of(run, "a", "; ".join(["cat name", *lines, "rm name", "sleep 3.5"])) == ("aa\na\nb\n", 0)
+        assert output_of(run, "a", "; ".join(lines)) == ("a\na\n", 1), "b is cut off, and `rm` has only hit a copy"
+        assert any("main (file_server.py" in stack.calls[0] for stack in stacks_in(*run.stacks("a")))
+    with at(scenario, 8.5) as run:
+        assert [Path(os.fsdecode(entry.real)).read_text() for entry in run.files("a")[1:]] == ["`"]
+        assert output_of(run, "a", "cat name; sleep 1") == ("`", 0)
+        assert output_of(run, "a", lines[0]) == ("`\n", 0), "the start does not flip the bit again"
+
+
 def test_no_command_changes_a_real_file(tmp_path):
     for name in ("project", "writable"):
         tmp_path.joinpath(name).mkdir()
@@ -167,8 +187,7 @@ def test_an_export_has_the_paths_of_the_peer_and_no_link_that_leads_out_of_it(tm
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ("--exec c -- ls", "'c' is no peer that runs an executable: a"),
-        ("--exec b -- ls", "b runs as a Python program"),
+        ("--exec c -- ls", "'c' is no peer that runs a process: a"),
         ("--exec a -- no-such-program", "'no-such-program' is not installed"),
         ("--exec a --at 1 -- ./missing", "a cannot run ./missing: No such file or directory"),
         ("--exec a --at 10.5 -- ls", "the run lasts at most 10.000 s"),
@@ -183,10 +202,7 @@ def test_an_export_has_the_paths_of_the_peer_and_no_link_that_leads_out_of_it(tm
 )
 def test_bad_input_gets_one_error_and_leaves_nothing(tmp_path, monkeypatch, capsys, arguments, message):
     monkeypatch.chdir(tmp_path)
-    saved(
-        tmp_path,
-        scenario_of({"a": shell(COUNTER), "b": {"entry": "signal:pause"} if "-exec b" in arguments else shell("true")}),
-    )
+    saved(tmp_path, scenario_of({"a": shell(COUNTER)}))
     assert main(["run", "saved.toml", *arguments.split()]) == 2
     output = capsys.readouterr()
     assert (output.out, message in output.err, len(output.err.splitlines())) == ("", True, 3), output.err

@@ -16,7 +16,7 @@ import msgspec
 from simharness.processes.disk.disk_calls import FileChange
 from simharness.processes.shared.coverage_arc import Arc
 from simharness.processes.shared.debugger_protocol import DebuggerRequest
-from simharness.processes.shared.process_protocol import TurnEnd, TurnStart
+from simharness.processes.shared.process_protocol import StackDump, TurnEnd, TurnStart
 from simharness.processes.shared.table_changes import SqliteReply
 from simharness.simulator.scenario.faults.disks import DiskCorruption
 
@@ -282,15 +282,6 @@ class LogFile(_Message, frozen=True):
 
     path: str
     last_lines: tuple[str, ...]
-
-
-class StackDump(_Message, frozen=True):
-    """Where the threads of one process wait."""
-
-    process: str
-    runtime: Literal["go", "jvm", "python", ""]
-    """The runtime that has written `text`. Without one, each line names the system call of a thread."""
-    text: str
 
 
 class Freeze(_Message, frozen=True):
