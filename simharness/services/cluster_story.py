@@ -21,7 +21,7 @@ from simharness.services.server_logs import rank_log_lines
 from simharness.services.shared.operator_faults import OperatorAction
 from simharness.services.shared.service_table import table_of
 from simharness.simulator.checks.histories.operations import EVENT
-from simharness.simulator.hosts.external import STATUS_EVENT
+from simharness.simulator.hosts.external import STATUS_EVENT, WORKLOAD_FAILED
 from simharness.support.units import seconds
 
 _MAX_LOG_LINES: Final = 30
@@ -88,6 +88,12 @@ class ClusterStory(ProcessStory):
         for member, period in action_periods(trace, self.timeline.faults, self.run.end_ns):
             roles.setdefault(member, []).append(period)
         return roles
+
+    def opening_span(self) -> tuple[int, int] | None:
+        """If the system has not recovered, show all since the first fault. Its proof is only the last attempt."""
+        if any("limit" in violation.event for violation in self.run.trace.of_kind(WORKLOAD_FAILED)):
+            return min((fault.start_ns for fault in self.timeline.faults), default=0), self.run.end_ns
+        return super().opening_span()
 
     def charted_faults(self) -> Sequence[FaultSpan]:
         """Leave out the actions."""

@@ -14,9 +14,9 @@ _WAITING_FUNCTIONS: Final = ("_hand_over", "_run_and_join")
 
 
 def with_tasks(dump: str, places: Iterable[str]) -> str:
-    """Return a dump without our own frames and the threads' addresses, followed by the asyncio tasks among the `places` of an inspection.
+    """Return a dump without our own frames and the threads' addresses.
 
-    The thread of an event loop says nothing about its tasks.
+    The thread of an event loop says nothing about its tasks, so those among the `places` of an inspection follow.
     """
     threads = [
         [frame[0] for frame in _FRAME.finditer(thread) if not is_harness_file(frame[1])]
