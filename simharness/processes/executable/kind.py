@@ -63,7 +63,7 @@ from simharness.simulator.disk.interface import Disk
 from simharness.simulator.hosts.host import Host, HostContext
 from simharness.simulator.hosts.kind import PeerFacts, Validated
 from simharness.simulator.scenario.scenario import PeerDecl
-from simharness.support.errors import UnavailableError
+from simharness.support.errors import OperationalError, UnavailableError
 from simharness.support.file_digests import file_digest
 from simharness.support.project import project_packages
 from simharness.support.run_context.debugging import current_debugging
@@ -294,8 +294,15 @@ class ExecutableHost(ProcessHost):
         return _as_debug_request(start, context.config)
 
     def dump_stacks(self) -> Sequence[StackDump]:
-        """Return a dump for each process. That ends those of Go."""
-        return self.send(Examine(self._peer.disk, "stacks")).stacks
+        """Return a dump for each process. That ends those of Go.
+
+        Raises:
+            OperationalError: If a thread does not let the others run.
+        """
+        reply = self.send(Examine(self._peer.disk, "stacks"))
+        if reply.stuck:
+            raise OperationalError(f"{self.id} gives no stacks, because a thread computes without end: {reply.stuck}")
+        return reply.stacks
 
     def send(self, request: TracerRequest) -> Reply:
         """Send a request outside of a turn."""

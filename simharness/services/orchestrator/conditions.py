@@ -42,16 +42,16 @@ def _describe_outage(replica: Replica, since_ns: int, now_ns: int) -> str:
 
 
 def _describe_sockets(replica: Replica) -> str:
-    has_exited = replica.state not in (ReplicaState.RUNNING, ReplicaState.STOPPING)
-    sockets = replica.host.last_listening if has_exited else replica.host.listening
+    host = replica.host
+    has_closed = bool(host.last_listening) and not (host.listening and host.is_running)
     endpoints = [
         format_endpoint(address, port) + (" (other peers cannot reach that)" if is_loopback(address) else "")
-        for address, port in sockets
+        for address, port in host.last_listening
         if port != COMMAND_PORT
     ]
     more = f" and {len(endpoints) - _MAX_ENDPOINTS} more" if len(endpoints) > _MAX_ENDPOINTS else ""
     places = ", ".join(endpoints[:_MAX_ENDPOINTS]) + more
-    return f"{'listened' if has_exited else 'listens'} on {places or 'no TCP port'}"
+    return f"{'no longer listens' if has_closed else 'listens'} on {places or 'no TCP port'}"
 
 
 def start_notes(peers: Sequence[str], replicas: Mapping[str, Replica]) -> list[str]:
