@@ -122,8 +122,8 @@ def _stack_rows(stacks: Mapping[str, Sequence[Stack]], suspects: Sequence[str], 
     for rank, stack in enumerate(sorted(examples.values(), key=usualness)[:_MAX_ROWS]):
         peers = [peer for peer in counts[stack.calls] if peer in suspects]
         count = max(counts[stack.calls][peer] for peer in peers)
-        calls = [*stack.calls[:_MAX_CALLS], *["..."] * (len(stack.calls) > _MAX_CALLS)]
-        text = f"{' < '.join(calls)}; {f'{count} x ' * (count > 1)}{stack.thread}"
+        calls = " < ".join(stack.calls[:_MAX_CALLS]) + (" < ..." if len(stack.calls) > _MAX_CALLS else "")
+        text = f"{calls}; {count} x {stack.thread}" if count > 1 else f"{calls}; {stack.thread}"
         rows.append(HistoryRow(at_ns, rank, ", ".join(peers), text, rank=rank))
     return rows
 

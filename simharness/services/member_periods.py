@@ -53,7 +53,8 @@ def _period_of(polls: Sequence[Event], group: str) -> Period:
     if first.get("is_leader"):
         role = text = "leader"
     elif "follows" in first:
-        role, text = "follower", f"follows {first['follows']}"
+        role = "follower"
+        text = f"follows {first['follows']}"
     else:
         role = text = "no leader" if "is_leader" in first else "status"
     words = [text + (f" in {group}" if group else "")]
@@ -61,7 +62,8 @@ def _period_of(polls: Sequence[Event], group: str) -> Period:
         change = f" to {last.get(name)}" if last.get(name) != first[name] else ""
         words.append(f"{name} {first[name]}{change}")
     label = ", ".join(words)
-    start_ns, end_ns = polls[0].at_ns, polls[-1].at_ns
+    start_ns = polls[0].at_ns
+    end_ns = polls[-1].at_ns
     description = f"{polls[0].event['member']}: {label}; polled from {seconds(start_ns)} to {seconds(end_ns)}"
     return Period(role, start_ns, end_ns, description, label, row=f"status of {group}")
 

@@ -39,10 +39,8 @@ class ProgramBridge:
             (self._other_peer, data) for target, data in packets if target == LOOPBACK_PEER and self._other_peer
         ]
         outgoing = [(target, data) for target, data in packets if target != LOOPBACK_PEER]
-        return [
-            *[TurnRequested(incoming=incoming)] * bool(incoming),
-            *[TurnRequested(outgoing=outgoing)] * bool(outgoing),
-        ]
+        notices = [TurnRequested(incoming=incoming), TurnRequested(outgoing=outgoing)]
+        return [notice for notice in notices if notice.incoming or notice.outgoing]
 
     def divert(self, peer: str, data: bytes, is_incoming: bool) -> bool:  # noqa: FBT001  # a callback
         """Keep a packet of the program's host if it is a reply to the command, and return whether it is."""

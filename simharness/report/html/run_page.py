@@ -42,7 +42,7 @@ class RunPage:
         end_ns: The end of that span.
         only: If not empty, show only the messages and events of these peers.
         segments: Whether to show minor messages, such as TCP segments without a whole message.
-        examination: What further runs have shown about the failure.
+        examination: The results of further runs, which the page shows too.
     """
 
     def __init__(

@@ -55,7 +55,7 @@ class Section(NamedTuple):
 
 
 class Examination(NamedTuple):
-    """What further runs have shown about a failure."""
+    """The results of the further runs for a failure's report."""
 
     remarks: Sequence[str] = ()
     sections: Sequence[Section] = ()

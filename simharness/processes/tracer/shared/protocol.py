@@ -224,7 +224,7 @@ class Boot(_Message, frozen=True):
     If it equals `disk`, the command joins the running machine. Otherwise `disk` names a new machine without a network.
     """
     debug_visible: tuple[str, ...] = ()
-    """What that command needs in addition to `Template.visible`."""
+    """The real paths that such a command needs in addition to `Template.visible`."""
 
 
 class Turn(_Message, frozen=True):
