@@ -84,9 +84,10 @@ def brief_report(failure: Failure, session: Session, history: History | None, *,
         if context:  # the screen has no room to list the faults twice
             causes = causes._replace(rows=[row for row in causes.rows if row.style != "fault"])
         if examined := [section for section in _examined_sections(history) if section.rows]:
-            # They say more than a guess at the log lines, and more than the last few messages.
-            context = [section for section in context if not section.is_sample]
-            context += [Section(f"a few {section.title}", section.rows, is_sample=True) for section in examined]
+            # They say more than the last few messages. A comparison of the logs also replaces the guess at them.
+            is_compared = history is not None and history.examination.passing is not None
+            context = [section for section in context if not (section.is_sample and is_compared)]
+            context += map(_sample_of, examined)
             causes = History() if history and history.sections else causes
         body = _fit_sections(evidence, sections, context, causes, room)
     return without_controls("\n".join([*opening, *body, *ending]))
@@ -136,6 +137,11 @@ def _context_sections(history: History | None) -> Sequence[Section]:
 
 def _examined_sections(history: History | None) -> Sequence[Section]:
     return () if history is None else history.examination.sections
+
+
+def _sample_of(section: Section) -> Section:
+    rows = sorted(section.rows, key=lambda row: row.rank)[:_MIN_SHARE]
+    return Section(f"a few {section.title}", rows, is_sample=True)
 
 
 def _remarks(history: History | None) -> list[str]:

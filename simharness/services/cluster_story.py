@@ -91,7 +91,7 @@ class ClusterStory(ProcessStory):
 
     def opening_span(self) -> tuple[int, int] | None:
         """If the system has not recovered, show all since the first fault. Its proof is only the last attempt."""
-        if any("limit" in violation.event for violation in self.run.trace.of_kind(WORKLOAD_FAILED)):
+        if any("limits" in violation.event for violation in self.run.trace.of_kind(WORKLOAD_FAILED)):
             return min((fault.start_ns for fault in self.timeline.faults), default=0), self.run.end_ns
         return super().opening_span()
 

@@ -39,7 +39,9 @@ from simharness.support.errors import EngineAbort, OperationalError, OutsideErro
 from simharness.support.run_context.process_snapshots import using_snapshots
 from simharness.support.run_context.progress import announce
 
-_RECOVERY_FACTOR: Final = 4
+_DURATION_FACTOR: Final = 8
+"""The timeout of the whole test must not end a run with a higher limit."""
+_PASSES: Final = "it passes. If the system may take that long, raise that limit."
 _MAX_ROWS: Final = 40
 _MAX_CALLS: Final = 7
 _MAX_TITLE_CHARS: Final = 150
@@ -52,11 +54,15 @@ def examine(failure: Failure, trace: Trace, kinds: KindRegistry) -> Examination:
     remarks: list[str] = []
     sections: list[Section] = []
     passing = None
-    limit = next((violation.event.get("limit") for violation in trace.of_kind(WORKLOAD_FAILED)), None)
-    if limit:
+    is_only_slow = False
+    for limit in next((violation.event.get("limits", ()) for violation in trace.of_kind(WORKLOAD_FAILED)), ()):
         with suppress(*_DISTURBED_RUN):
-            remarks += _try_more_time(trace.scenario, limit, failure, kinds)
-    if failure.is_hang and limit != "timeout_seconds":  # a member that keeps answering is not stuck
+            outcome = _try_limit(trace.scenario, limit, failure, kinds)
+            remarks.append(f"With `{limit}`, {outcome}")
+            if outcome == _PASSES:
+                is_only_slow = limit.startswith("timeout_seconds")
+                break
+    if failure.is_hang and not is_only_slow:
         with suppress(*_DISTURBED_RUN):
             sections += _stack_sections(trace.scenario, failure, kinds)
     for candidate in failure.nearest_passes:
@@ -70,25 +76,24 @@ def examine(failure: Failure, trace: Trace, kinds: KindRegistry) -> Examination:
     return Examination(remarks, sections, passing)
 
 
-def _try_more_time(scenario: Scenario, limit: str, failure: Failure, kinds: KindRegistry) -> Iterator[str]:
-    announce("repeating the failure with more time to recover")
-    longer = replace(scenario, duration_ns=scenario.duration_ns * _RECOVERY_FACTOR)
-    driver = Orchestrator(longer, RedrawnRoot(longer.seed), TrialConductor(), _RECOVERY_FACTOR)
+def _try_limit(scenario: Scenario, limit: str, failure: Failure, kinds: KindRegistry) -> str:
+    """Repeat a run with a higher limit for its recovery, such as `recovery_seconds=120`, and say how it ends."""
+    announce(f"repeating the failure with {limit}")
+    longer = replace(scenario, duration_ns=scenario.duration_ns * _DURATION_FACTOR)
+    driver = Orchestrator(longer, RedrawnRoot(longer.seed), TrialConductor(), raised_limit=limit.partition("=")[0])
     sink = MemorySink()
     with using_snapshots():
         engine_for(longer, kinds, sink, limits=failure.limits, driver=driver).run()
-    opening = f"With {_RECOVERY_FACTOR} times as long to recover"
-    if errors := events_of_kind(sink.records, PROGRAM_FAILED):
-        if errors[0].event.get("signature") == failure.error_at:
-            yield f"{opening}, it fails too."
-        else:
-            yield f"{opening}, it fails in another way: {cut(failure_title(errors[0].event), _MAX_TITLE_CHARS)}"
-    elif events_of_kind(sink.records, TEST_RETURNED):
-        yield f"{opening}, it passes. If the system may take that long, raise `{limit}`."
+    errors = [record.event for record in events_of_kind(sink.records, PROGRAM_FAILED)]
+    if not errors:
+        return _PASSES if events_of_kind(sink.records, TEST_RETURNED) else "it has no verdict."
+    if errors[0].get("signature") == failure.error_at:
+        return "it fails too."
+    return f"it fails in another way: {cut(failure_title(errors[0]), _MAX_TITLE_CHARS)}"
 
 
 def _stack_sections(scenario: Scenario, failure: Failure, kinds: KindRegistry) -> Iterator[Section]:
-    """Yield the stacks of the members that the failure names, or else of all. Those that other members lack rank first."""
+    """Yield the stacks of all members. Those that the fewest members have rank first, and then those of the named member."""
     service_of = table_of(scenario).service_by_peer()
     peers = [
         peer.id
@@ -100,8 +105,7 @@ def _stack_sections(scenario: Scenario, failure: Failure, kinds: KindRegistry) -
     announce("replaying the failure for the stacks of its servers")
     with stopped_run(scenario, kinds, None, failure.limits) as run:
         stacks = {peer: [stack for dump in run.stacks(peer) for stack in stacks_in(dump)] for peer in peers}
-    suspects = [peer for peer in peers_named_in(failure.headline, peers) if stacks[peer]] or peers
-    if rows := _stack_rows(stacks, suspects, run.now_ns):
+    if rows := _stack_rows(stacks, peers_named_in(failure.headline, peers)[:1], run.now_ns):
         yield Section("stacks at the end, innermost call first (`simharness run FILE --stacks PEER` prints all)", rows)
 
 
@@ -111,17 +115,22 @@ def _stack_rows(stacks: Mapping[str, Sequence[Stack]], suspects: Sequence[str], 
     for peer, of_peer in stacks.items():
         for stack in of_peer:
             counts.setdefault(stack.calls, Counter())[peer] += 1
-            if peer in suspects:
-                examples.setdefault(stack.calls, stack)
+            examples.setdefault(stack.calls, stack)
 
-    def usualness(stack: Stack) -> tuple[bool, int, bool, int]:
-        others = sum(peer not in suspects for peer in counts[stack.calls])
-        return not stack.is_own, others, not stack.waits_for_lock, -len(stack.calls)
+    def usualness(stack: Stack) -> tuple[bool, int, bool, bool, int]:
+        peers = counts[stack.calls]
+        return (
+            not stack.is_own,
+            len(peers),
+            peers.keys().isdisjoint(suspects),
+            not stack.waits_for_lock,
+            -len(stack.calls),
+        )
 
     rows = []
     for rank, stack in enumerate(sorted(examples.values(), key=usualness)[:_MAX_ROWS]):
-        peers = [peer for peer in counts[stack.calls] if peer in suspects]
-        count = max(counts[stack.calls][peer] for peer in peers)
+        peers = list(counts[stack.calls])
+        count = max(counts[stack.calls].values())
         calls = " < ".join(stack.calls[:_MAX_CALLS]) + (" < ..." if len(stack.calls) > _MAX_CALLS else "")
         text = f"{calls}; {count} x {stack.thread}" if count > 1 else f"{calls}; {stack.thread}"
         rows.append(HistoryRow(at_ns, rank, ", ".join(peers), text, rank=rank))

@@ -9,6 +9,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from simharness.processes.faults.delays import Stall
+from simharness.processes.net.names import HostNames
 from simharness.processes.shared.program_events import NO_RETURN
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.search.failures import Failure
@@ -34,6 +35,8 @@ def refine_failure(failure: Failure, run: FailedRun | None) -> Failure:
     if settings := drawn_settings_of(failure.scenario):
         note = f"drawn settings: {', '.join(settings)}. Shrinking resets those that the failure does not need"
         failure = replace(failure, notes=(*failure.notes, note))
+    if legend := _address_legend(failure):
+        failure = replace(failure, notes=(*failure.notes, legend))
     if test.consistency is not None:
         return trial_failure(failure, run)
     if test.pytest is None:
@@ -41,6 +44,13 @@ def refine_failure(failure: Failure, run: FailedRun | None) -> Failure:
     name = ast.literal_eval(test.arguments[TEST_ARGUMENT])
     node_id = f"{test.pytest.file}::{name}" if name else test.pytest.file
     return replace(failure, pytest_id=node_id, notes=_stall_notes(failure.scenario) if failure.shown_by_file else ())
+
+
+def _address_legend(failure: Failure) -> str:
+    """Name the peers whose addresses occur in the headline."""
+    peer_at = HostNames(peer.id for peer in failure.scenario.peers).peer_at
+    addresses = dict.fromkeys(re.findall(r"\d+(?:\.\d+){3}", failure.headline))
+    return ", ".join(f"{address} is {peer_at[address]}" for address in addresses if address in peer_at)
 
 
 def _with_ways_to_look(failure: Failure, run: FailedRun) -> Failure:
@@ -54,7 +64,7 @@ def _with_ways_to_look(failure: Failure, run: FailedRun) -> Failure:
     if run.error is None or run.error.host_id != TEST_PEER or not service_of:
         return failure
     for violation in events_of_kind(run.records, WORKLOAD_FAILED):
-        if "limit" in violation.event:
+        if "limits" in violation.event:
             return replace(failure, is_hang=True)
     title = f"{run.error.event.get('signature')}: {run.error.event.get('error')}"
     return replace(failure, is_hang=_NO_PROGRESS.search(title) is not None)

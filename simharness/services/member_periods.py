@@ -1,6 +1,8 @@
 """Turn the polls and the operator actions of a workload into bars for the timeline of the run page."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import pairwise
+from statistics import median_low
 from typing import Any, Final
 
 from simharness.processes.shared.service_events import ACTION_ENDED, ActionOutcome
@@ -12,29 +14,36 @@ from simharness.simulator.scenario.checks import Event, Trace
 from simharness.support.units import seconds
 
 _ROLE_FIELDS: Final = ("is_leader", "follows", "term")
-_MAX_MISSED_POLLS: Final = 2
-"""A bar ends if another member answers more polls than this in a row."""
+_MAX_GAP_FACTOR: Final = 3
+"""A bar ends if the next answer takes this many times longer than usual."""
 
 
 def status_periods(trace: Trace, faults: Sequence[FaultSpan]) -> dict[str, list[Period]]:
     """Return, for each member, the times in which its polls had the same role, leader and term. A gap means no answer."""
-    runs: dict[tuple[str, str], list[list[Event]]] = {}
-    missed: dict[tuple[str, str], dict[tuple[str, str], int]] = {}  # the answers of the others since each one's last
+    polls_of: dict[tuple[str, str], list[Event]] = {}
     for poll in trace.of_kind(STATUS_EVENT):
-        key = (poll.event["member"], poll.event["status"].get("group", ""))
-        earlier = runs.setdefault(key, [])
-        has_answered = max(missed.get(key, {}).values(), default=0) <= _MAX_MISSED_POLLS
-        if earlier and has_answered and _continues(earlier[-1][-1], poll, faults):
-            earlier[-1].append(poll)
-        else:
-            earlier.append([poll])
-        for counts in missed.values():
-            counts[key] = counts.get(key, 0) + 1
-        missed[key] = {}
+        polls_of.setdefault((poll.event["member"], poll.event["status"].get("group", "")), []).append(poll)
+    names_leaders = any("follows" in poll.event["status"] for polls in polls_of.values() for poll in polls)
     periods: dict[str, list[Period]] = {}
-    for (member, group), of_group in runs.items():
-        periods.setdefault(member, []).extend(_period_of(polls, group) for polls in of_group)
+    for (member, group), polls in polls_of.items():
+        for run in _runs_of(polls, faults):
+            periods.setdefault(member, []).append(_period_of(run, group, names_leaders=names_leaders))
     return periods
+
+
+def _runs_of(polls: Sequence[Event], faults: Sequence[FaultSpan]) -> list[list[Event]]:
+    gaps_ns = [later.at_ns - earlier.at_ns for earlier, later in pairwise(polls)]
+    usual_ns = median_ns = median_low(gaps_ns or [0])
+    runs = [[polls[0]]]
+    for (earlier, later), gap_ns in zip(pairwise(polls), gaps_ns, strict=True):
+        is_on_time = gap_ns <= _MAX_GAP_FACTOR * usual_ns
+        if is_on_time:
+            usual_ns = max(median_ns, gap_ns)  # the rounds grow longer after the faults
+        if is_on_time and _continues(earlier, later, faults):
+            runs[-1].append(later)
+        else:
+            runs.append([later])
+    return runs
 
 
 def _continues(earlier: Event, later: Event, faults: Sequence[FaultSpan]) -> bool:
@@ -47,7 +56,7 @@ def _continues(earlier: Event, later: Event, faults: Sequence[FaultSpan]) -> boo
     )
 
 
-def _period_of(polls: Sequence[Event], group: str) -> Period:
+def _period_of(polls: Sequence[Event], group: str, *, names_leaders: bool) -> Period:
     first: Mapping[str, Any] = polls[0].event["status"]
     last: Mapping[str, Any] = polls[-1].event["status"]
     if first.get("is_leader"):
@@ -55,6 +64,8 @@ def _period_of(polls: Sequence[Event], group: str) -> Period:
     elif "follows" in first:
         role = "follower"
         text = f"follows {first['follows']}"
+    elif "is_leader" in first and not names_leaders:
+        role = text = "follower"
     else:
         role = text = "no leader" if "is_leader" in first else "status"
     words = [text + (f" in {group}" if group else "")]

@@ -3,7 +3,8 @@
 An *instant* is a time that matters: the start or end of a fault or of an operation of the proof, or a
 change of leader. Each line belongs to the nearest instant. It scores for words about elections,
 errors and recovery. It loses a point for each better line of the same member at the same instant, so
-a member that logs a hundred lines at one election cannot hide the others.
+a member that logs a hundred lines at one election cannot hide the others. It also loses a point for
+each better line of the same kind, at any member and instant.
 """
 
 import json
@@ -81,11 +82,17 @@ def rank_log_lines(events: Sequence[Event], instants_ns: Sequence[int]) -> list[
         # Among equals, prefer a short line: a long one is usually a dump of settings or of a message.
         lines.sort(key=lambda line: (-line.score, len(line.text)))
         placed += enumerate(lines)
-    return [line for _, line in sorted(placed, key=_priority)]
+    repeats = Counter[str]()
+    demoted = []
+    for place, line in sorted(placed, key=_priority):
+        kind = _VALUE.sub("", line.text)
+        demoted.append((place + repeats[kind], line))
+        repeats[kind] += 1
+    return [line for _, line in sorted(demoted, key=_priority)]
 
 
 def _score(text: str) -> int:
-    return sum(pattern.search(text) is not None for pattern in _TOPIC_PATTERNS)
+    return sum(pattern.search(text) is not None for pattern in (*_TOPIC_PATTERNS, _SEVERE))
 
 
 def new_log_lines(
@@ -103,7 +110,7 @@ def new_log_lines(
     lines = []
     for first, *others in lines_by_kind.values():
         text = _message(first)
-        score = _score(text) + 2 * bool(_SEVERE.search(text))
+        score = _score(text) + bool(_SEVERE.search(text))
         lines.append((LogLine(first, limit_length(_PACKAGE.sub("", text)), score), 1 + len(others)))
     return sorted(lines, key=lambda line: -line[0].score)
 

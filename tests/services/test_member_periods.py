@@ -31,6 +31,14 @@ def test_a_bar_ends_with_its_role_or_when_the_member_falls_silent():
     }
 
 
+def test_a_follower_that_names_no_leader_is_a_follower_and_a_total_outage_is_a_gap():
+    periods = status_periods(trace_of(*[poll(at, "a", is_leader=False) for at in (1, 2, 3, 13, 14)]), [])
+    assert [(bar.start_ns // S, bar.end_ns // S, bar.role) for bar in periods["a"]] == [
+        (1, 3, "follower"),
+        (13, 14, "follower"),
+    ]
+
+
 def test_an_action_lasts_until_it_has_an_outcome():
     faults = [
         SimpleNamespace(mutation=OperatorAction(at_ns=at * S, peer="a", name="compact", duration_ns=S)) for at in (1, 5)

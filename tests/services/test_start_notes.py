@@ -17,9 +17,5 @@ def test_each_fact_is_reported_once(name):
     report = "\n".join(program_report((event.host, event.event) for event in run.events)).partition("other failures")[0]
     assert report.count("on 127.0.0.1:7000 (other peers cannot reach that)") == 1
     assert report.count("db has looked up unknown names: seed.example. The hosts are db, test") == 1
-    assert (
-        report.count("db's file /peer/logs/server ends with:")
-        == report.count("cannot join the cluster")
-        == (name != "program")
-    )
+    assert report.count("/logs/server ends with:") == report.count("cannot join the cluster") == 1
     assert "wal.log" not in report

@@ -4,6 +4,7 @@ The shell runs each line in a new `sh`, so that a session outlives the restarts 
 prints a mark and its variables, which include the working directory. The next line on that peer begins with them.
 """
 
+import os
 import signal
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -41,6 +42,16 @@ def require_process(scenario: Scenario, peer: str, option: str) -> None:
         raise UsageError(option, f"{peer!r} is no peer that runs a process: {', '.join(choices) or 'there is none'}")
 
 
+def require_text(words: Sequence[str]) -> None:
+    """Check that a command has no undecodable bytes, which Python represents as lone surrogates.
+
+    Raises:
+        UsageError: If it has.
+    """
+    if any("\ud800" <= char <= "\udfff" for word in words for char in word):
+        raise UsageError("--exec", "the command must be UTF-8")
+
+
 class PeerShell:
     """Runs commands on one peer at a time. Its own remarks go to standard error."""
 
@@ -60,6 +71,7 @@ class PeerShell:
         Raises:
             UsageError: If its program cannot start.
         """
+        require_text(words)
         run = self._run
         reason = run.why_offline(self._peer)
         if reason and self._last_target != (self._peer, reason):
@@ -151,8 +163,10 @@ class PeerShell:
         return status
 
     def _lines(self) -> Iterator[str]:
+        if sys.stdin is None:
+            raise UsageError("--exec", "standard input is closed, so name a command after --")
         if not sys.stdin.isatty():
-            yield from sys.stdin
+            yield from map(os.fsdecode, sys.stdin.buffer)
             return
         print_error(_GREETING)
         while True:

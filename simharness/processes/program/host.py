@@ -10,12 +10,13 @@ repeats the first turn in a new process, which imports everything itself.
 """
 
 import os
+import re
 import select
 import shutil
 import signal
 import tempfile
 import weakref
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from copy import copy
 from pathlib import Path
@@ -31,6 +32,7 @@ from simharness.processes.host import measured_coverage
 from simharness.processes.host.process_host import ESCAPED, Boots, ProcessHost
 from simharness.processes.program.template_process import ProgramProcess, TemplateProcess
 from simharness.processes.shared.env_files import variables_of
+from simharness.processes.shared.log_files import log_ends
 from simharness.processes.shared.outside import require_space, signal_error
 from simharness.processes.shared.process_protocol import DisconnectedError, ProgramStart, StackDump, TurnEnd, TurnStart
 from simharness.processes.shared.program_events import PROGRAM_FILES_UNSEEN, PROGRAM_KIND, data_lost_event
@@ -41,10 +43,12 @@ from simharness.simulator.hosts.external import SHARES_IMPORTS, STALE_IMPORT
 from simharness.simulator.hosts.host import HostContext
 from simharness.support.errors import InputError
 from simharness.support.project import project_packages
+from simharness.support.safe_repr import printable
 
 _decode_turn_end = msgspec.msgpack.Decoder(TurnEnd).decode
 _TERMINATION_SIGNALS: Final = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
 """Signals that do not indicate a crash: a bug in the program never makes the kernel raise them."""
+_ADDRESS: Final = re.compile(r"0x[0-9a-f]{8,}")
 _DUMP_START_MS: Final = 5_000
 _DUMP_SILENCE_MS: Final = 300
 """How long to wait for a dump of stack traces, and for each further part of it. A dump has no end marker."""
@@ -182,6 +186,15 @@ class ProgramHost(ProcessHost):
             successor = ProgramHost(context, self._template, files)
             self._files.early_damage = (len(successor._corruptions), successor._recover_disk())
         return self._files.directory
+
+    def log_files(self) -> Mapping[str, Sequence[str]]:
+        """Return the last lines of the files that seem to be logs, without what differs between runs."""
+        root = self._files.directory
+        files = [(f"./{printable(str(file.relative_to(root)))}", file) for file in sorted(root.rglob("*"))]
+        return {
+            path: [_ADDRESS.sub("0x...", line.replace(str(root), ".")) for line in lines]
+            for path, lines in log_ends(files).items()
+        }
 
     def dump_stacks(self) -> Sequence[StackDump]:
         """Return the stacks of the program's threads, and where its tasks wait."""

@@ -1,23 +1,15 @@
 """List the files of a machine for the user: all of them for an export, or the logs for the report of a failed start."""
 
 import os
-import re
-import stat
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
-from typing import Final
 
 from simharness.processes.disk.disk_calls import PROJECT_CHANGES
+from simharness.processes.shared.log_files import log_ends
 from simharness.processes.shared.process_protocol import WALL_START_NS
 from simharness.processes.tracer.machine import ExecutableMachine
 from simharness.processes.tracer.shared.peer_disk import VOLATILE, walk
 from simharness.processes.tracer.shared.protocol import DiskEntry, LogFile
-
-_LOG_PATH: Final = re.compile(rb"\.(log|err|out)$|/(logs?|logfile)(/[^/]+)?$")
-_TAIL_BYTES: Final = 4_096
-_MAX_LOG_FILES: Final = 2
-_MAX_LINES: Final = 8
 
 
 def entries_of(machine: ExecutableMachine) -> Iterator[DiskEntry]:
@@ -32,28 +24,12 @@ def entries_of(machine: ExecutableMachine) -> Iterator[DiskEntry]:
 
 
 def log_files_of(machine: ExecutableMachine) -> tuple[LogFile, ...]:
-    """Return the ends of the latest text files that the peer has written in this run, and that are named like logs."""
-    entries = [
-        entry
-        for entry in entries_of(machine)
-        if entry.modified_ns >= WALL_START_NS
-        and _LOG_PATH.search(entry.path)
-        and stat.S_ISREG(os.lstat(entry.real).st_mode)
-    ]
+    """Return the ends of the latest logs of this run. On a volume, a log must have the peer's name in its path."""
+    files = []
+    for entry in sorted(entries_of(machine), key=lambda entry: -entry.modified_ns):
+        path = os.fsdecode(entry.path)
+        real = os.fsdecode(entry.real)
+        if entry.modified_ns >= WALL_START_NS and (not machine.files.volume_of(real) or machine.start.peer in path):
+            files.append((path, Path(real)))
     masked = machine.log.masked
-    logs = [
-        LogFile(masked(os.fsdecode(entry.path)), tuple(map(masked, lines)))
-        for entry in sorted(entries, key=lambda entry: -entry.modified_ns)
-        if (lines := _last_lines(Path(os.fsdecode(entry.real))))
-    ]
-    return tuple(logs[:_MAX_LOG_FILES])
-
-
-def _last_lines(file: Path) -> list[str]:
-    """Return nothing for a binary file, such as a write-ahead log."""
-    with suppress(PermissionError), file.open("rb") as stream:
-        stream.seek(max(0, file.stat().st_size - _TAIL_BYTES))
-        tail = stream.read()
-        if b"\0" not in tail:
-            return [line for line in tail.decode(errors="replace").splitlines() if line.strip()][-_MAX_LINES:]
-    return []
+    return tuple([LogFile(masked(path), tuple(map(masked, lines))) for path, lines in log_ends(files).items()])

@@ -133,7 +133,7 @@ class Readiness:
             return "it has got its stop signal, and has not ended"
 
         if isinstance(ready, ReadyLine):
-            return self._why_preset_not_ready(peer, ready, has_printed=status.has_printed, is_late=is_late)
+            return self._why_preset_not_ready(peer, ready, status, is_late=is_late)
         if isinstance(ready, str):
             return None if status.has_printed else f"it has not printed {ready!r}"
         try:
@@ -158,14 +158,17 @@ class Readiness:
             return f"its command server does not answer: {error}"
         return None
 
-    def _why_preset_not_ready(self, peer: str, ready: ReadyLine, *, has_printed: bool, is_late: bool) -> str | None:
+    def _why_preset_not_ready(self, peer: str, ready: ReadyLine, status: ReplicaStatus, *, is_late: bool) -> str | None:
+        has_printed = status.has_printed
         # On the first start, probe only once the line is overdue. Later, repeat what worked before.
         should_probe = self._needs_probe.get(peer, is_late)
         if has_printed or (should_probe and ready.answers(peer)):
             self._needs_probe[peer] = not has_printed
             return None
         reason = f"it has not printed {ready!r}"
-        if should_probe:
+        if should_probe and any(port == ready.port for _, port in status.listening):
+            reason = why_closed(ready.port, status.listening) or f"{reason} or answered on port {ready.port}"
+        elif should_probe:
             reason += f" or answered on port {ready.port}. For another port, pass `ready`"
         return reason
 

@@ -440,10 +440,9 @@ class World:
             durations = {"seconds": seconds, "timeout_seconds": timeout_seconds, "recovery_seconds": recovery_seconds}
             claims = {"followers_write": followers_write, "rules": rules, "available": available}
             settings = checked_settings(self._system, members, clients, **claims, **durations)
-            settings = settings._replace(
-                recovery_seconds=recovery_seconds * self._inputs.recovery_factor,
-                has_own_faults=not isinstance(faults, FaultBlock | nullcontext | None),
-            )
+            settings = settings._replace(has_own_faults=not isinstance(faults, FaultBlock | nullcontext | None))
+            if self._inputs.raised_limit == "recovery_seconds":
+                settings = settings._replace(recovery_seconds=settings.raised("recovery_seconds"))
             operator = _operator_of(self._system.services.get(settings.subject))
             run = WorkloadRun(workload, client, operator, settings=settings, inputs=self._inputs, inject=self.inject)
             if run.actions.names:

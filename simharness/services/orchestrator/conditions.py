@@ -14,14 +14,15 @@ _MAX_LINE_CHARS: Final = 300
 _MAX_ENDPOINTS: Final = 6
 
 
-def condition_of(replica: Replica, request: GetCondition, now_ns: int) -> Condition:
+def condition_of(replica: Replica, request: GetCondition, now_ns: int, paused_until_ns: int) -> Condition:
     """Answer a request."""
     shift_ns = request.now_ns - now_ns
     since_ns = request.since_ns - shift_ns
     outage = _describe_outage(replica, since_ns, now_ns)
-    lines = replica.exits[-1].lines if outage and replica.exits and replica.state is not ReplicaState.STOPPING else ()
+    has_exited = outage and replica.exits and replica.state is not ReplicaState.STOPPING
+    lines = replica.exits[-1].lines if has_exited else ()
     return Condition(
-        outage,
+        "is paused" if paused_until_ns > now_ns else outage,
         [replica.output[index][:_MAX_LINE_CHARS] for index in lines[-_MAX_OUTPUT_LINES:]],
         _describe_sockets(replica),
         [at_ns + shift_ns for at_ns in replica.replies_ns if at_ns >= since_ns],
@@ -32,7 +33,7 @@ def _describe_outage(replica: Replica, since_ns: int, now_ns: int) -> str:
     recent = [end for end in replica.exits if end.at_ns >= since_ns]
     if replica.state is ReplicaState.STOPPING:
         return f"has not exited {(now_ns - replica.shutdowns[-1].start) // NS_PER_S} s after its stop signal"
-    if len(recent) > 1:
+    if len(recent) > 1 and now_ns - recent[-1].at_ns <= 2 * (recent[-1].at_ns - recent[-2].at_ns):  # the next is due
         return f"is in a crash loop, and has exited {len(recent)} times ({recent[-1].cause})"
     if replica.state is ReplicaState.RUNNING:
         return ""

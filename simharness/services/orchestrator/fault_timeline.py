@@ -52,6 +52,9 @@ class Control(Protocol):
     def keep_off(self, peer_id: str, *, is_off: bool) -> None:
         """Drop every resurrect of a peer from now on, or stop doing so."""
 
+    def paused_until_ns(self, peer_id: str) -> int:
+        """Return the time at which the pause of a peer ends. It is not in the future if the peer is not paused."""
+
     def end_now(self) -> None:
         """End the run after the current instant."""
 

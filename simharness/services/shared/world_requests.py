@@ -63,8 +63,8 @@ class ExampleInputs(msgspec.Struct, frozen=True):
     """Its `work_ns` is always 0, so that runs of different lengths can share snapshots."""
     has_own_length: bool
     """Whether the scenario has a `work_ns`. `AwaitEndOfWork` then waits for it."""
-    recovery_factor: int = 1
-    """Multiplies `recovery_seconds`. The report of a failure uses it to find out whether that limit was the cause."""
+    raised_limit: str = ""
+    """The option that a workload raises for its recovery. A report uses it to test whether that limit was the cause."""
 
 
 class AwaitEndOfWork(WorldCall, frozen=True):

@@ -26,7 +26,7 @@ WORKLOAD_FAILED: Final = "WorkloadFailed"
 - `statuses`, if it has any: the `id` of each `MemberStatus` event that proves it.
 - `reasons`: for a cycle, why each of them must precede the next one. Otherwise it is empty.
 
-A system that has not recovered in time also gives the option whose `limit` has run out, and lines with `details`.
+A system that has not recovered in time also gives lines with `details`, and higher `limits` to try, such as `recovery_seconds=120`.
 """
 IS_WORKLOAD_VERDICT: Final = "is_workload_verdict"
 """The field that marks the `PROGRAM_FAILED` event which follows from a `WORKLOAD_FAILED` event."""

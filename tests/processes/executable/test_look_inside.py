@@ -91,7 +91,7 @@ def test_a_command_has_the_network_with_its_faults_also_after_the_end():
 
 def test_a_dead_peer_shows_the_disk_that_its_next_start_finds():
     """The look itself changes nothing: the damage is done once, and is recorded when the peer starts."""
-    writer = "cat data lost; [ -f data ] || { echo aaaa >data; sync data .; echo unsynced >lost; }; sleep 100"
+    writer = "cat data lost; [ -f data ] || { echo aaaa >data; sync data .; echo unsynced >lost; echo x >/tmp/x; }; sleep 100"
     corruption = sim.fault.DiskCorruption(at_ns=2 * S, peer="a", duration_ns=2 * S, file=0, position_ppm=0)
     scenario = scenario_of({"a": shell(writer, power_loss=True)}, mutations=(corruption,))
     expected = [record for record in sim.simulate(scenario).records if record.virtual_time_ns <= 5 * S]
@@ -103,7 +103,7 @@ def test_a_dead_peer_shows_the_disk_that_its_next_start_finds():
     with at(scenario, 3) as run:
         assert run.why_offline("a") == "is powered off"
         assert output_of(run, "a", "cat data lost")[0].splitlines() == printed
-        assert output_of(run, "a", "head -c 4 data; sleep 2") == ("`aaa", 0)
+        assert output_of(run, "a", "ls /tmp; head -c 4 data; sleep 2") == ("`aaa", 0)
         assert (run.why_offline("a"), run.sink.records) == ("", expected)
 
 
@@ -192,6 +192,7 @@ def test_an_export_has_the_paths_of_the_peer_and_no_link_that_leads_out_of_it(tm
         ("--exec a --at 1 -- ./missing", "a cannot run ./missing: No such file or directory"),
         ("--exec a --at 10.5 -- ls", "the run lasts at most 10.000 s"),
         ("--exec a --at=-1 -- ls", "must be a decimal number of seconds"),
+        ("--exec a -- echo \udcff", "must be UTF-8"),
         ("--exec a --stacks a", "cannot be combined"),
         ("--exec a --out x", "does nothing with --exec"),
         ("--export a .", "exists; name a new directory"),

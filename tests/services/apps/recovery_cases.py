@@ -29,10 +29,16 @@ def serve(trouble):
 
     class Handler(socketserver.StreamRequestHandler):
         def handle(self):
+            born_at = time.monotonic()
             for line in self.rfile:
+                while trouble == "heartbeats" and born_at < began + 7:  # only a later connection gets an answer
+                    self.wfile.write(b" ")
+                    time.sleep(0.1)
                 self.wfile.write(json.dumps(answer(*json.loads(line))).encode() + b"\n")
 
     def answer(call, value=None):
+        if trouble in ("locks", "exits_twice"):
+            return {"error": trouble}
         if trouble == "errors":
             return {"error": "stream not found" if time.monotonic() > began + 2 else "no leader"}
         if trouble == "late" and time.monotonic() < began + 8:
@@ -43,6 +49,10 @@ def serve(trouble):
 
     if trouble == "stuck":
         threading.Thread(target=rebuild_index).start()
+    with Path("starts").open("a") as starts:
+        starts.write(".")
+    if trouble == "exits_twice" and len(Path("starts").read_text()) <= 3:
+        sys.exit(3)
     if trouble == "crashes":
         print("cannot decode the peer state", flush=True)
         sys.exit(3)
@@ -50,6 +60,10 @@ def serve(trouble):
     server = socketserver.ThreadingTCPServer(("", 7000), Handler)
     server.handle_error = lambda *_: None
     server.serve_forever()
+
+
+class LockTimeoutError(ConnectionError):
+    pass
 
 
 class Client:
@@ -61,7 +75,7 @@ class Client:
         self.stream.flush()
         reply = json.loads(self.stream.readline() or '{"error": "closed"}')
         if "error" in reply:
-            raise ConnectionError(reply["error"])
+            raise (LockTimeoutError if reply["error"] == "locks" else ConnectionError)(reply["error"])
         return reply
 
     def add(self, value):
@@ -126,6 +140,7 @@ if __name__ == "__main__":
     serve(sys.argv[1])
 else:
     crashes, errors, late, slow, stuck = map(case, ("crashes", "errors", "late", "slow", "stuck"))
+    late_with_heartbeat, named_timeout, crashes_twice = map(case, ("heartbeats", "locks", "exits_twice"))
     slow_client = case("none", check_slow_client)
     without_faults = case("none", check_without_faults)
     searched = sim.test(system_with("errors"))(check_searched)

@@ -29,10 +29,12 @@ from simharness.support.safe_repr import shown
 class NoResultError(Exception):
     """An operation has no result, because of a fault or a refusal. Its message describes the client's error."""
 
-    def __init__(self, error: BaseException, *, is_refused: bool) -> None:
+    def __init__(self, error: BaseException, *, is_refused: bool, is_abandoned: bool = False) -> None:
         first_line = next(iter(str(error).splitlines()), "")
         super().__init__(f"{type(error).__name__}: {first_line}".removesuffix(": "))
         self.is_refused = is_refused
+        self.is_abandoned = is_abandoned
+        """Whether the call had not returned when our own limit ran out."""
         self.is_timeout = _is_timeout(error)
 
 
@@ -208,7 +210,8 @@ class Connection:
         timeout_seconds = self.timeout_seconds
         wait([future], timeout_seconds)
         error: BaseException | None
-        if not future.done():
+        is_abandoned = not future.done()
+        if is_abandoned:
             self._executor.interrupt()
             future.add_done_callback(self._check_late)
             if undo is not None:
@@ -224,7 +227,7 @@ class Connection:
             if not is_outage_error(error):  # it may be a bug of the server or the client, so a Pass lists it
                 Failures.of_process.add_handled_error(error, Excuse.UNKNOWN_OUTCOME)
             self.close()
-        raise NoResultError(error, is_refused=is_refused)
+        raise NoResultError(error, is_refused=is_refused, is_abandoned=is_abandoned)
 
     def _check_late(self, future: Future[Any]) -> None:
         error = future.exception()

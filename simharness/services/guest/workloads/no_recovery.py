@@ -1,7 +1,7 @@
 """Say why a system has not recovered in time: a member is down, answers with errors, is slow, or is silent.
 
-No text here advises a higher limit, because this run cannot know whether that would help. The failure's event names
-the `limit`, and the report then repeats the run with more time; see `services/examination.py`.
+No text here advises a higher limit, because this run cannot know whether that would help. The failure's event lists
+higher `limits`, and the report then repeats the run with them; see `services/examination.py`.
 """
 
 import time
@@ -20,6 +20,9 @@ from simharness.support.safe_repr import counted
 from simharness.support.units import NS_PER_S
 
 _MAX_ERRORS: Final = 10
+_MIN_SLOW_NS: Final = NS_PER_S // 2
+_LATENCY_NS: Final = NS_PER_S // 20
+"""How long a reply may travel."""
 _PARTS: Final = 4
 """A slow read gets replies in each of this many parts of its time."""
 
@@ -48,20 +51,23 @@ def symptom_of_reads(member: str, errors: Sequence[CallError]) -> Symptom:
     no_answer = f"{member} does not answer the final reads"
     if condition.outage:
         return Symptom(Cause.DOWN, member, f"{no_answer}, because it {condition.outage}")
-    if not last.is_timeout:
-        if any(last.start_ns <= at_ns <= last.end_ns for at_ns in condition.replies_ns):
-            return Symptom(Cause.ERROR, member, f"{member} answers the final reads with an error ({last.text})")
-        return Symptom(Cause.SILENT, member, f"{no_answer} ({last.text}), although it runs and {condition.listening}")
-    longest = max((error for error in errors if error.is_timeout), key=lambda error: error.end_ns - error.start_ns)
-    if not _is_answered_throughout(longest, condition):
-        return Symptom(Cause.SILENT, member, f"{no_answer} in time ({last.text}), although it runs")
-    length = f"{(longest.end_ns - longest.start_ns) / NS_PER_S:.0f} s"
-    text = f"a final read at {member} is slow: it still got replies when it timed out after {length} (see `timeout_seconds`)"
-    return Symptom(Cause.SLOW, member, text)
+    longest = max(errors, key=lambda error: (error.is_timeout, error.end_ns - error.start_ns))
+    if last.is_timeout and _is_answered_throughout(longest, condition):
+        length = f"{(longest.end_ns - longest.start_ns) / NS_PER_S:.0f} s"
+        text = f"a final read seems slow: {member} was still sending data when it timed out after {length} (`timeout_seconds`)"
+        return Symptom(Cause.SLOW, member, text)
+    # An error that is named like a timeout may be the server's own, and then directly follows its reply.
+    since_ns = last.end_ns - (last.end_ns - last.start_ns) // _PARTS - _LATENCY_NS if last.is_timeout else last.start_ns
+    if not last.is_abandoned and any(since_ns <= at_ns <= last.end_ns for at_ns in condition.replies_ns):
+        return Symptom(Cause.ERROR, member, f"{member} answers the final reads with an error ({last.text})")
+    sockets = "" if last.is_timeout else f" and {condition.listening}"
+    return Symptom(Cause.SILENT, member, f"{no_answer} ({last.text}), although it runs{sockets}")
 
 
 def _is_answered_throughout(error: CallError, condition: Condition) -> bool:
-    length_ns = max(1, error.end_ns - error.start_ns)
+    length_ns = error.end_ns - error.start_ns
+    if length_ns < _MIN_SLOW_NS:
+        return False
     parts = {(at_ns - error.start_ns) * _PARTS // length_ns for at_ns in condition.replies_ns}
     return parts.issuperset(range(_PARTS))
 
@@ -95,12 +101,12 @@ def fail_to_recover(
     error_class: type[Exception] = ServiceNotReadyError,
     *,
     details: Sequence[str] = (),
-    limit: str = "recovery_seconds",
+    may_be_slow: bool = False,
     **cited: Any,
 ) -> NoReturn:
-    """Fail because the option `limit` has run out. Any peer that is down joins the note, since it is the likely cause.
+    """Fail because `recovery_seconds` has run out. Any peer that is down joins the note, since it is the likely cause.
 
-    `cited` are as for `fail`.
+    With `may_be_slow`, the cause may be `timeout_seconds` too. `cited` are as for `fail`.
     """
     conditions = {peer: fetch_condition(peer, settings.recovery_seconds) for peer in settings.peers}
     down = {peer: condition for peer, condition in conditions.items() if condition.outage}
@@ -112,4 +118,6 @@ def fail_to_recover(
         if each.last_output
     ]
     details = [*details, *next(iter(output), ())]
-    fail(". ".join(sentences), error_class, details=details, limit=limit, **cited)
+    names = ["timeout_seconds", "recovery_seconds"] if may_be_slow else ["recovery_seconds"]
+    limits = [f"{name}={settings.raised(name):g}" for name in names]
+    fail(". ".join(sentences), error_class, details=details, limits=limits, **cited)

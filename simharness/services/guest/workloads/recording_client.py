@@ -23,6 +23,8 @@ class CallError(NamedTuple):
     end_ns: int
     text: str
     is_timeout: bool
+    is_abandoned: bool
+    """Both are as in `NoResultError`."""
 
 
 class Recorder:
@@ -68,7 +70,9 @@ class Recorder:
     def fail(self, number: int, error: NoResultError) -> None:
         """Record that an operation was refused, or that its outcome stays unknown."""
         operation = self.operations[number]
-        self.errors[number] = CallError(operation.start, time.monotonic_ns(), str(error), error.is_timeout)
+        self.errors[number] = CallError(
+            operation.start, time.monotonic_ns(), str(error), error.is_timeout, error.is_abandoned
+        )
         if error.is_refused:
             self.operations[number] = replace(operation, is_refused=True, end=time.monotonic_ns())
         errors = self.last_errors.setdefault(operation.call, {})

@@ -78,8 +78,6 @@ _AGEING_ROUND_NS: Final = 3 * NS_PER_S
 _TAIL_DIVISOR: Final = 20
 """Once no new fault begins, rounds get longer in proportion to the time, so that a long outage stays cheap."""
 _MAX_STEPS_PER_ROUND: Final = 3
-_PATIENCE: Final = 4
-"""A warm-up that has failed is repeated with timeouts that are this many times as long."""
 _COMPACT: Final = "compact"
 """The name that a preset gives to its action that discards history."""
 _FOLLOWER_ADVICE: Final = "If only the leader accepts this call, pass `followers_write=False`"
@@ -226,9 +224,10 @@ class WorkloadRun:
 
     def _remedy_of_warm_up(self) -> str:
         """Try once more, with longer timeouts, to find out whether a limit has made the warm-up fail."""
-        self._set_timeouts(_PATIENCE * self._timeout_seconds)
+        seconds = self._settings.raised("timeout_seconds")
+        self._set_timeouts(seconds)
         if self._try_each_call() or self._polls.warm_up():
-            return f"More time does not help. Correct {self._client_class.name} or the service"
+            return f"A second try, with {seconds:g} s for each call, fails too. Correct {self._client_class.name} or the service"
         lengths_ns = [each.end - each.start for each in self._recorder.operations if each.is_ok and each.end]
         if (longest := max(lengths_ns) / NS_PER_S) > self._timeout_seconds:
             return f"Such a call succeeds after {longest:.1f} s, so raise `timeout_seconds`"
@@ -364,6 +363,8 @@ class WorkloadRun:
     def _read_finally(self) -> list[str]:
         """Return the members that answer, but are not up to date. Raise if a member's last attempt got no answer."""
         since = len(self._recorder.operations)
+        if self._inputs.raised_limit == "timeout_seconds":
+            self._set_timeouts(self._settings.raised("timeout_seconds"))
         outcomes = self._read_with(self._clients)
         # A member that has answered with missing data has not refused to work.
         stale = [client.member for client, reads in outcomes.items() if reads.has_answered and not reads.is_up_to_date]
@@ -371,11 +372,12 @@ class WorkloadRun:
             outcomes |= self._read_with(self._leave_corrupted_members(silent))
         if failing := [client for client, reads in outcomes.items() if reads.error]:
             errors = self._errors_of(failing, since)
-            symptom = min(symptom_of_reads(member, of_member) for member, of_member in errors.items())
-            limit = "timeout_seconds" if symptom.cause is Cause.SLOW else "recovery_seconds"
-            self._fail_to_recover(
-                symptom.member, symptom.text, details=error_lines("the final reads", errors), limit=limit
+            first, *others = sorted(symptom_of_reads(member, of_member) for member, of_member in errors.items())
+            text = first.text + (
+                f". The reads also fail at {', '.join(each.member for each in others)}" if others else ""
             )
+            details = error_lines("the final reads", errors)
+            self._fail_to_recover(first.member, text, details=details, may_be_slow=first.cause is Cause.SLOW)
         return [client.member for client, reads in outcomes.items() if not reads.is_up_to_date]
 
     def _read_with(self, clients: Sequence[RecordingClient]) -> dict[RecordingClient, FinalReads]:

@@ -7,12 +7,14 @@ from typing import Any, Final, NamedTuple
 
 from simharness.services.guest.workloads.availability import Availability
 from simharness.services.guest.workloads.client_class import WHERE
+from simharness.services.shared.service_table import USUAL_TIMEOUT_SECONDS
 from simharness.services.system.definitions import ServiceSystem, as_tuple
 from simharness.simulator.checks.histories.operations import Operation
 from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
 from simharness.support.units import NS_PER_S
 
+_PATIENCE: Final = 4
 _MIN_DEFAULT_CLIENTS: Final = 3
 StatusRule = Callable[[Sequence[Operation]], object]
 
@@ -39,6 +41,13 @@ class WorkloadSettings(NamedTuple):
     """The option `rejoin_env` of each member."""
     has_own_faults: bool = False
     """Whether the clients work in the user's own context manager, which may disturb the system in unseen ways."""
+
+    def raised(self, limit: str) -> float:
+        """Return the value with which `recovery_seconds` or `timeout_seconds` is tried again, once it has run out."""
+        if limit == "recovery_seconds":
+            return _PATIENCE * self.recovery_seconds
+        # A final read has already had up to half of the recovery.
+        return _PATIENCE * max(self.timeout_seconds or USUAL_TIMEOUT_SECONDS, self.recovery_seconds / 2)
 
     def block_fields(self) -> dict[str, object]:
         """Return what the search learns from the workload's `FaultsBegan`."""
