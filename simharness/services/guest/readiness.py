@@ -95,8 +95,8 @@ class Readiness:
             while reason := self._why_not_ready(peer, is_late=waited >= probe_after) or self._why_no_commands(peer):
                 pause = next(pauses, None)
                 if pause is None:
-                    outage = fetch_condition(peer, service.ready_seconds).outage
-                    reason = f"it {outage}" if outage else reason
+                    if not self.is_stopping(peer) and (outage := fetch_condition(peer, service.ready_seconds).outage):
+                        reason += f"; it {outage}"
                     self._raise_not_ready(peer, f"is not ready after {service.ready_seconds} s: {reason}")
                 sleep(pause)
                 waited += pause
