@@ -11,9 +11,10 @@ from simharness.processes.shared.service_events import TEST_PEER
 from simharness.search.failures import Failure
 from simharness.search.verdict_failure import FailedRun
 from simharness.simulator.checks.claims import RULES_HOLD, suggests_hang
-from simharness.simulator.engine.records import EventRecord, Record
+from simharness.simulator.engine.records import EventRecord, MutationRecord, Record
 from simharness.simulator.hosts.external import PROGRAM_FAILED
 from simharness.simulator.scenario.assertions import Verdict
+from simharness.simulator.scenario.faults.peers import PeerResurrect
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import NS_PER_MS
 
@@ -40,7 +41,12 @@ def _program_lines(
     verdict: Verdict, records: Sequence[Record], scenario: Scenario, error: EventRecord | None
 ) -> Sequence[str]:
     """Return what the programs of the run have reported, such as their tracebacks."""
-    events = [record for record in records if isinstance(record, EventRecord)]
+    events = [
+        record
+        for record in records
+        if isinstance(record, EventRecord)
+        or (isinstance(record, MutationRecord) and isinstance(record.mutation, PeerResurrect))  # to count restarts
+    ]
     if error is not None:
         # The run continues after the first error, and later errors mostly follow from it.
         last_ns = error.virtual_time_ns + NS_PER_MS
