@@ -114,9 +114,9 @@ def test_an_argument_that_toml_must_escape() -> None:
     assert tomllib.loads(scenario_text("a:b", ["\x7f"], peers=1, seconds=1))["program"]["args"] == ["\x7f"]
 
 
-def test_a_time_for_the_debugger_needs_a_peer(simharness: Terminal) -> None:
+def test_a_time_to_stop_at_needs_a_peer(simharness: Terminal) -> None:
     said = simharness("run", simharness.write("x.toml", HOLDS), "--at", "3")
-    assert (said.code, "--at\nrule: needs --debug" in said.err) == (2, True)
+    assert (said.code, "--at\nrule: needs --exec, --export, --stacks or --debug" in said.err) == (2, True)
 
 
 @pytest.mark.slow

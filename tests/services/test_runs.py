@@ -51,7 +51,10 @@ FAILURES = {
     "fails_without_restart": ("test", "api has ended"),
     "fails_to_become_ready": (
         "test",
-        "other peers cannot reach. Bind 0.0.0.0:80\nIts last output:\n  booting\n  listening",
+        (
+            "other peers cannot reach. Bind 0.0.0.0:80\napi listens on 127.0.0.1:80 (other peers cannot reach that)\n"
+            "Its last output:\n  booting\n  listening"
+        ),
     ),
     "fails_with_a_wrong_name": ("test", "no such service; choose from api"),
 }

@@ -83,7 +83,7 @@ def add_options(parser: arguments.ArgumentParser) -> None:
         "--at",
         type=arguments.seconds,
         metavar="SECONDS",
-        help="virtual time for --exec, --export and --stacks (default: the end), or for --debug (default: the start)",
+        help="virtual time to stop at (default: the end; with --debug, the start)",
     )
     parser.add_argument(
         "--trace-calls", metavar="PEER", help="print the system calls of this peer's executable to stderr"
