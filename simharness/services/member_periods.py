@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
-from statistics import median_low
 from typing import Any, Final
 
 from simharness.processes.shared.service_events import ACTION_ENDED, ActionOutcome
@@ -33,7 +32,7 @@ def status_periods(trace: Trace, faults: Sequence[FaultSpan]) -> dict[str, list[
 
 def _runs_of(polls: Sequence[Event], faults: Sequence[FaultSpan]) -> list[list[Event]]:
     gaps_ns = [later.at_ns - earlier.at_ns for earlier, later in pairwise(polls)]
-    usual_ns = median_ns = median_low(gaps_ns or [0])
+    usual_ns = median_ns = sorted(gaps_ns)[(len(gaps_ns) - 1) // 2] if gaps_ns else 0
     runs = [[polls[0]]]
     for (earlier, later), gap_ns in zip(pairwise(polls), gaps_ns, strict=True):
         is_on_time = gap_ns <= _MAX_GAP_FACTOR * usual_ns
