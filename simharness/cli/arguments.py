@@ -5,7 +5,7 @@ packaged systems use this module too.
 """
 
 import argparse
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, NoReturn
@@ -96,6 +96,16 @@ def add_actions(parser: argparse.ArgumentParser, summaries: Mapping[str, str]) -
         add_json_option(action)
         actions.append(action)
     return actions
+
+
+def require_utf8(words: Iterable[str], option: str, what: str) -> None:
+    """Check that words have no undecodable bytes, which Python represents as lone surrogates.
+
+    Raises:
+        UsageError: If they have.
+    """
+    if any("\ud800" <= char <= "\udfff" for word in words for char in word):
+        raise UsageError(option, f"{what} must be UTF-8")
 
 
 def refuse_with(args: argparse.Namespace, option: str, *names: str) -> None:

@@ -15,7 +15,7 @@ from simharness.cli import arguments, progress
 from simharness.cli.commands.run_command import load_files
 from simharness.cli.exit_codes import PASSED
 from simharness.cli.stdio import print_error
-from simharness.processes.commands.peer_shell import PeerShell, require_process, require_text
+from simharness.processes.commands.peer_shell import PeerShell, require_process
 from simharness.processes.executable.stopped_run import StoppedRun, find_program, stopped_run
 from simharness.processes.report.program_report import failure_title
 from simharness.processes.shared.service_events import TEST_REJECTED
@@ -61,7 +61,7 @@ def look_inside(args: argparse.Namespace, kinds: Kinds) -> int:
         with _replay(args, scenario, kinds) as run:
             return _print_stacks(run, peer)
 
-    require_text(args.words)
+    arguments.require_utf8(args.words, "--exec", "the command")
     program = find_program(scenario, peer, args.words[0]) if args.words else None
     if args.words and program is None:
         raise UsageError(

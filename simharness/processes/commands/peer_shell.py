@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Final
 
+from simharness.cli.arguments import require_utf8
 from simharness.cli.stdio import print_error
 from simharness.processes.executable.stopped_run import StoppedRun, process_peers
 from simharness.processes.host.terminal import read_line, user_terminal
@@ -42,16 +43,6 @@ def require_process(scenario: Scenario, peer: str, option: str) -> None:
         raise UsageError(option, f"{peer!r} is no peer that runs a process: {', '.join(choices) or 'there is none'}")
 
 
-def require_text(words: Sequence[str]) -> None:
-    """Check that a command has no undecodable bytes, which Python represents as lone surrogates.
-
-    Raises:
-        UsageError: If it has.
-    """
-    if any("\ud800" <= char <= "\udfff" for word in words for char in word):
-        raise UsageError("--exec", "the command must be UTF-8")
-
-
 class PeerShell:
     """Runs commands on one peer at a time. Its own remarks go to standard error."""
 
@@ -71,7 +62,7 @@ class PeerShell:
         Raises:
             UsageError: If its program cannot start.
         """
-        require_text(words)
+        require_utf8(words, "--exec", "the command")
         run = self._run
         reason = run.why_offline(self._peer)
         if reason and self._last_target != (self._peer, reason):

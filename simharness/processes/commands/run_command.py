@@ -153,9 +153,7 @@ def _generate_scenario(args: argparse.Namespace, words: list[str]) -> _Generated
     text = scenario_text(
         args.program, words, peers=args.peers or _DEFAULT_PEERS, seconds=args.seconds or _DEFAULT_SECONDS
     )
-    # Python represents undecodable bytes in its arguments as lone surrogates.
-    if any("\ud800" <= char <= "\udfff" for char in text):
-        raise UsageError("--program" if args.program else "--", "the arguments of a program must be UTF-8")
+    arguments.require_utf8([text], "--program" if args.program else "--", "the arguments of a program")
     program = args.program or Path(words[0]).name
     stem = flat_name((f"{program.replace(':', '-')}.toml",))
     return _GeneratedScenario(_PROGRAMS_DIR / f"{stem}.toml", text)

@@ -49,6 +49,7 @@ _decode_turn_end = msgspec.msgpack.Decoder(TurnEnd).decode
 _TERMINATION_SIGNALS: Final = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
 """Signals that do not indicate a crash: a bug in the program never makes the kernel raise them."""
 _ADDRESS: Final = re.compile(r"0x[0-9a-f]{8,}")
+"""Masks more than `mask_addresses`, which would need the heaps of the processes that wrote a log file."""
 _DUMP_START_MS: Final = 5_000
 _DUMP_SILENCE_MS: Final = 300
 """How long to wait for a dump of stack traces, and for each further part of it. A dump has no end marker."""

@@ -159,18 +159,18 @@ class Readiness:
         return None
 
     def _why_preset_not_ready(self, peer: str, ready: ReadyLine, status: ReplicaStatus, *, is_late: bool) -> str | None:
-        has_printed = status.has_printed
         # On the first start, probe only once the line is overdue. Later, repeat what worked before.
         should_probe = self._needs_probe.get(peer, is_late)
-        if has_printed or (should_probe and ready.answers(peer)):
-            self._needs_probe[peer] = not has_printed
+        if status.has_printed or (should_probe and ready.answers(peer)):
+            self._needs_probe[peer] = not status.has_printed
             return None
         reason = f"it has not printed {ready!r}"
-        if should_probe and any(port == ready.port for _, port in status.listening):
-            reason = why_closed(ready.port, status.listening) or f"{reason} or answered on port {ready.port}"
-        elif should_probe:
-            reason += f" or answered on port {ready.port}. For another port, pass `ready`"
-        return reason
+        if not should_probe:
+            return reason
+        reason += f" or answered on port {ready.port}"
+        if any(port == ready.port for _, port in status.listening):
+            return why_closed(ready.port, status.listening) or reason
+        return f"{reason}. For another port, pass `ready`"
 
     def _raise_not_ready(self, peer: str, reason: str) -> NoReturn:
         lines = [f"  {line}" for line in call(GetOutput(peer), list[str])[-OUTPUT_LINES_IN_ERROR:]]

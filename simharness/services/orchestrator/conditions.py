@@ -21,20 +21,20 @@ def condition_of(replica: Replica, request: GetCondition, now_ns: int, paused_un
     outage = _describe_outage(replica, since_ns, now_ns)
     has_exited = outage and replica.exits and replica.state is not ReplicaState.STOPPING
     lines = replica.exits[-1].lines if has_exited else ()
-    return Condition(
-        "is paused" if paused_until_ns > now_ns else outage,
-        [replica.output[index][:_MAX_LINE_CHARS] for index in lines[-_MAX_OUTPUT_LINES:]],
-        _describe_sockets(replica),
-        [at_ns + shift_ns for at_ns in replica.replies_ns if at_ns >= since_ns],
-    )
+    output = [replica.output[index][:_MAX_LINE_CHARS] for index in lines[-_MAX_OUTPUT_LINES:]]
+    replies_ns = [at_ns + shift_ns for at_ns in replica.replies_ns if at_ns >= since_ns]
+    is_paused = paused_until_ns > now_ns
+    return Condition("is paused" if is_paused else outage, output, _describe_sockets(replica), replies_ns)
 
 
 def _describe_outage(replica: Replica, since_ns: int, now_ns: int) -> str:
     recent = [end for end in replica.exits if end.at_ns >= since_ns]
     if replica.state is ReplicaState.STOPPING:
         return f"has not exited {(now_ns - replica.shutdowns[-1].start) // NS_PER_S} s after its stop signal"
-    if len(recent) > 1 and now_ns - recent[-1].at_ns <= 2 * (recent[-1].at_ns - recent[-2].at_ns):  # the next is due
-        return f"is in a crash loop, and has exited {len(recent)} times ({recent[-1].cause})"
+    if len(recent) > 1:
+        *_, previous, last = recent
+        if now_ns - last.at_ns <= 2 * (last.at_ns - previous.at_ns):  # the next exit is due
+            return f"is in a crash loop, and has exited {len(recent)} times ({last.cause})"
     if replica.state is ReplicaState.RUNNING:
         return ""
     if replica.exits and replica.exits[-1].at_ns >= replica.started_ns:
