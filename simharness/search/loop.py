@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from simharness.search import session_options
 from simharness.search.distinct_failures import DistinctFailures, goes_on_after
-from simharness.search.failures import Failure
+from simharness.search.failures import Discovery, Failure
 from simharness.search.faults.allowed import Faults
 from simharness.search.judge import Judge
 from simharness.search.options import DEFAULT_MAX_EXAMPLES, Options, Resumed
@@ -173,7 +173,8 @@ class Searchable(ABC):
     requires: tuple[str, ...] | None = None
     """The counters that the test explicitly requires, or None for the defaults of `required`."""
     class_name: str = ""
-    """The name of a property's class, used in the code snippet of a failure report."""
+    fault_rules: tuple[str, ...] = ()
+    """As in `Discovery`, for the steps in the report of a property."""
     runtime: str = ""
     """A line for the report, saying which runtime a service test uses and why."""
     restarted: Callable[[str], "Searchable"] | None = None
@@ -205,8 +206,8 @@ class Searchable(ABC):
         del run
 
     @abstractmethod
-    def loop(self, judge: Judge, chosen: SearchSettings, budget: Budget) -> None:
-        """Feed examples to `judge` until a failure ends the search or `budget` runs out."""
+    def loop(self, judge: Judge, chosen: SearchSettings, budget: Budget) -> Failure | None:
+        """Feed examples to `judge` until `budget` runs out or a failure ends the search. Return that failure."""
 
     def required(self, injected: Iterable[str]) -> tuple[str, ...]:
         """Return the counters that `--sim-fail-unreached` and sweeps expect to be non-zero.
@@ -238,12 +239,11 @@ def ends_search(failure: Failure, judge: Judge) -> bool:
 
 
 @watching_sources()
-def run_examples(test: Searchable, options: Options) -> None:
+def run_examples(test: Searchable, options: Options) -> Failure | None:
     """Run a test's search loop once, with the seed, size and checks that `options` specify.
 
-    Raises:
-        PropertyFailedError: If a failure ends the search. Failures that do not end it are only
-            recorded in the test's `SearchResult`.
+    Returns:
+        The failure that has ended the search, if any. Other failures are only in the test's `SearchResult`.
     """
     __tracebackhide__ = True
     session = session_options.current()
@@ -256,15 +256,15 @@ def run_examples(test: Searchable, options: Options) -> None:
         max_examples=settings.hypothesis.max_examples,
         shrinks=settings.shrinks,
         is_verbose=settings.hypothesis.verbosity >= Verbosity.verbose,
-        machine=test.class_name,
-        runtime=test.runtime,
+        discovery=Discovery(machine=test.class_name, fault_rules=test.fault_rules, runtime=test.runtime),
         start=test.start,
     )
     budget = Budget(session, options, session.stats(test.name), settings)
     session.observer.loop_began(options, session.stats(test.name))
     try:
         with budget.stopping_overruns():
-            test.loop(judge, settings, budget)
+            return test.loop(judge, settings, budget)
+        return None
     finally:
         # The snapshots of a shared start are still of use to the next test.
         if test.start is None:

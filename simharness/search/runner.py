@@ -214,10 +214,12 @@ class _Search:
         self._result.determinism.begin_search_loop()
         try:
             with disabling_snapshots() if options.no_snapshots else nullcontext():
-                run_examples(self._test, options)
+                failure = run_examples(self._test, options)
         finally:
             if self._history_file:
                 self._history_file.add(options)
+        if failure is not None:
+            raise failure_error(failure, self._session)
 
     def _check_goals(self) -> None:
         """Record what the examples have left untested, which makes the verdict Inconclusive."""

@@ -1,9 +1,7 @@
 """Combine the settings of a test, the command line and Hypothesis' profile into those of a search.
 
 `changed_settings` extracts what a test declares with `@settings`, for its `OwnSettings`.
-`choose_settings` merges those with the other sources before each search. Hypothesis only
-generates the examples: we shrink, report and remember failures ourselves, so those features are
-switched off in the settings that Hypothesis receives.
+`choose_settings` merges those with the other sources before each search.
 """
 
 from collections.abc import Mapping
@@ -12,12 +10,11 @@ from inspect import signature
 from random import Random
 from typing import Any, Final
 
-from hypothesis import Phase, Verbosity, settings
+from hypothesis import Phase, settings
 from hypothesis.errors import InvalidArgument
 from msgspec.structs import asdict, replace
 
 from simharness.search.draws import _hypothesis
-from simharness.search.draws._hypothesis import ANY_SPEED
 from simharness.search.options import DEFAULT_MAX_EXAMPLES, PROFILE_PREFIX, Options
 
 DEFAULT_MAX_STEPS: Final = 40
@@ -58,9 +55,9 @@ class SearchSettings:
     """The settings of one search, from all sources."""
 
     hypothesis: settings
-    """The settings to pass to Hypothesis."""
+    """The settings under which an example runs."""
     seed: Any
-    """None lets Hypothesis choose."""
+    """None for a random one."""
     examples_without_list: int
     """The number of examples under `--sim-all-faults` for a test without a fault list, such as a property."""
     usual_examples: int
@@ -68,8 +65,6 @@ class SearchSettings:
     shrinks: bool
     remembers: bool
     """Whether failures run first in later sessions."""
-    prints_blob: bool
-    """Whether a failure report includes a `@reproduce_failure` line."""
 
 
 def seed_number(seed: Any) -> int:
@@ -96,8 +91,12 @@ def choose_settings(own: OwnSettings, options: Options) -> SearchSettings:
     examples = options.examples or usual_examples
     is_open_ended = options.seconds or (options.all_faults and not options.examples)
 
-    hypothesis_values = _for_generation_only(values)
-    hypothesis_values["max_examples"] = _UNLIMITED if is_open_ended else examples
+    hypothesis_values = {
+        **values,
+        "max_examples": _UNLIMITED if is_open_ended else examples,
+        "derandomize": False,  # `seed` has the same effect, and a report can name it
+        "deadline": None,
+    }
     # Under pytest a search always has a seed, and known failures replace Hypothesis' database.
     if seed is not None or not remembers:
         hypothesis_values["database"] = None
@@ -108,7 +107,6 @@ def choose_settings(own: OwnSettings, options: Options) -> SearchSettings:
         usual_examples=usual_examples,
         shrinks=options.profile.shrinks and Phase.shrink in phases and options.shrink_seconds != 0,
         remembers=remembers,
-        prints_blob=bool(values.get("print_blob")),
     )
 
 
@@ -122,24 +120,6 @@ def _merge_sources(own: OwnSettings, options: Options) -> dict[str, Any]:
         values["derandomize"] = options.profile.derandomize
     values.update(own.values)
     return values
-
-
-def _for_generation_only(values: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a copy of the settings with which Hypothesis generates examples and does nothing else."""
-    verbosity = values.get("verbosity", Verbosity.normal)
-    return {
-        **values,
-        "derandomize": False,  # a fixed seed has the same effect, and a report can name it
-        "phases": [phase for phase in values.get("phases", Phase) if phase not in (Phase.shrink, Phase.explain)],
-        # We shrink each failure at once, which takes too long to look for more by default.
-        "report_multiple_bugs": False,
-        # Our report has the steps, notes and blob. Hypothesis would add the unshrunk steps.
-        "verbosity": Verbosity.quiet if verbosity == Verbosity.normal else verbosity,
-        "print_blob": False,
-        "deadline": None,
-        "suppress_health_check": (*ANY_SPEED["suppress_health_check"], *values.get("suppress_health_check", ())),
-        "backend": "hypothesis",  # whatever the profile has
-    }
 
 
 def with_search_seed(options: Options, own: OwnSettings) -> Options:

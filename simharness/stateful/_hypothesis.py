@@ -10,27 +10,15 @@ Hypothesis stores a bundle as a list of `VarReference`s, which are keys into the
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from inspect import getattr_static
 from typing import Any, Final, NamedTuple
 
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.control import current_build_context
-from hypothesis.stateful import (
-    INITIALIZE_RULE_MARKER,
-    INVARIANT_MARKER,
-    RULE_MARKER,
-    RuleBasedStateMachine,
-    VarReference,
-    get_state_machine_test,
-    multiple,
-)
+from hypothesis.stateful import RuleBasedStateMachine, VarReference, get_state_machine_test, multiple
 from hypothesis.vendor.pretty import RepresentationPrinter
 
-from simharness.search.draws._hypothesis import (
-    Chooser,
-    Draws,
-)
+from simharness.search.draws._hypothesis import Chooser, Draws, current_draws
 
 _SETTINGS_APPLIED: Final = "_hypothesis_internal_settings_applied"
 """The attribute that `@settings` sets on a machine, to refuse a second one."""
@@ -55,13 +43,9 @@ def choose_rules_with(machine: RuleBasedStateMachine, choose: Callable[[Draws], 
 
 
 def rules_of(machine: type[RuleBasedStateMachine]) -> Rules:
-    """Collect a class's rules, sorted by name. This bypasses Hypothesis' cache, so the class may still change."""
-    members = [getattr_static(machine, name) for name in dir(machine)]
-
-    def marked_with(marker: str) -> list[Any]:
-        return [getattr(member, marker) for member in members if hasattr(member, marker)]
-
-    return Rules(marked_with(RULE_MARKER), marked_with(INITIALIZE_RULE_MARKER), marked_with(INVARIANT_MARKER))
+    """Return copies of the lists of a class's rules, each sorted by name. The class must not change afterwards."""
+    state = machine.setup_state()
+    return Rules(state.rules.copy(), state.initializers.copy(), state.invariants.copy())
 
 
 def is_possible(machine: RuleBasedStateMachine, rule: Any) -> bool:
@@ -146,15 +130,15 @@ def mark_as_hypothesis_test(function: Any) -> None:
     function.is_hypothesis_test = True
 
 
-def has_target() -> bool:
-    """Tell whether the running example has called `hypothesis.target`."""
-    return bool(current_build_context().data.target_observations)
+def rule_loop(test_settings: settings) -> Callable[[RuleBasedStateMachine], None]:
+    """Return Hypothesis' loop of rules and invariants, as a function that runs a machine in the current example."""
+    served_machine: Any = lambda: current_draws()(st.runner())  # noqa: E731  # Hypothesis wants a class, and only calls it
+    test: Any = get_state_machine_test(served_machine, settings=test_settings)
 
+    def run_rules(machine: RuleBasedStateMachine) -> None:
+        __tracebackhide__ = True
+        draws = current_draws()
+        draws.serve(machine)
+        test.hypothesis.inner_test(draws(st.data()))
 
-def example_runner(machine: Any, test_settings: settings) -> Callable[[st.DataObject], object]:
-    """Return Hypothesis' loop of rules and invariants as a function. It runs one example inside another test.
-
-    `machine` is a class or a function that builds one.
-    """
-    test: Any = get_state_machine_test(machine, settings=test_settings)
-    return test.hypothesis.inner_test  # type: ignore[no-any-return]  # `given` adds it
+    return run_rules

@@ -4,18 +4,18 @@ Its rules inject faults, send commands and advance virtual time, and its invaria
 Although the run advances step by step, it produces the same records as an uninterrupted run of the
 resulting scenario file. One example goes like this:
 
-1. `_begin` creates a `MachineExample`, which draws a scenario and a fault injector.
+1. The rule `_begin` lets a `MachineExample` draw a scenario and a `FaultPolicy`.
 2. Hypothesis repeatedly calls `_choose_rule`, the chosen rule and `check_invariants`. `StepRunner`
-   records the calls of the user's code, and `TimeStepper` advances time.
-3. `_end_example` finishes the run and passes it to the judge, which reports failures.
+   records the calls of the user's code, and `TimeStepper` advances time. Meanwhile the nemesis may
+   propose a fault, which `_offer_to_rule` passes to the rule of its kind.
+3. The `MachineExample` finishes the run, and returns its outcome to the search.
 
 A machine can also run without a search, in `steps/replay.py` or after `from_file`. It then has no
 `MachineExample`, and its run begins with a direct call of `_start`.
 """
 
 import re
-import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from functools import cache, partial
 from pathlib import Path
 from types import MappingProxyType
@@ -29,13 +29,12 @@ from simharness.search import session_options
 from simharness.search.coverage.goals import Goal, GoalKind, Goals
 from simharness.search.coverage.vacuity import add_goals
 from simharness.search.declared_assertions import Declared
-from simharness.search.draws._hypothesis import Draws, composite, current_draws
+from simharness.search.draws._hypothesis import Draws, composite
 from simharness.search.draws.numbers import pick
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.effects import Effects
 from simharness.search.faults.strategies import faults_of_kind
-from simharness.search.judge import Judge
 from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
 from simharness.search.options import DEFAULT_MAX_EXAMPLES
 from simharness.search.settings import DEFAULT_MAX_STEPS, SettingError
@@ -50,9 +49,9 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario.triggers import Triggered
 from simharness.stateful import _hypothesis
 from simharness.stateful._hypothesis import Rules, rules_of
+from simharness.stateful.after_events import triggered
 from simharness.stateful.can_fail import can_fail
-from simharness.stateful.fault_injectors.after_events import triggered
-from simharness.stateful.hypothesis_loop import Keep
+from simharness.stateful.fault_policy import FaultPolicy
 from simharness.stateful.machine_example import AssertionFailedError, MachineExample, Setup
 from simharness.stateful.machine_search import MIN_STEPS, limits_of, test_case_of
 from simharness.stateful.read_only import Hosts
@@ -117,7 +116,7 @@ def _fault_rule(kind: str) -> Any:
     else:
         as_rule = rule(fault=fault, lasts_ms=_from_machine(lambda machine: _lengths_ms(machine.faults)))
     when_allowed = precondition(
-        lambda self: self._stepper.injector.has_fault_rules and self.may(fault_classes.fault_class(kind))
+        lambda self: self._policy.has_drawn_times() and self.may(fault_classes.fault_class(kind))
     )
     return when_allowed(as_rule(inject))
 
@@ -181,12 +180,14 @@ class SimulationMachine(RuleBasedStateMachine):
     """Whether the drawn scenario is the whole example, with its own length, faults and snapshots. Steps only check it."""
     _own_settings: Mapping[str, Any] = MappingProxyType({})
     """The values from `@settings`, apart from the attributes above."""
-    _judge: Judge | Keep
-    """Receives the finished example. `machine_search.py` sets it on each machine of a search."""
+    _proposal: Mutation | None = None
+    """The fault of the nemesis that is being offered to its rule."""
     _parts = Rules([], [], [])
     """All rules and invariants of the class, including the built-in ones."""
     _fault_rule_names: tuple[str, ...] = tuple(fault_classes.CORE_FAULTS)
     """The kinds of the core, and the other kinds that this class or a base class allows."""
+    _own_fault_rules: tuple[str, ...] = ()
+    """Those among them whose rule a user has replaced."""
     _user_functions: tuple[Callable[..., Any], ...] = ()
     """The rules, invariants and `teardown` that a user wrote."""
 
@@ -203,6 +204,7 @@ class SimulationMachine(RuleBasedStateMachine):
         if "name" not in cls.__dict__:
             cls.name = re.sub(r"(?<!^)(?=[A-Z])", "_", cls.__name__).lower()
         cls._select_fault_rules()
+        cls.TestCase = test_case_of(cls)  # type: ignore[assignment]  # in place of Hypothesis' descriptor
 
         cls._parts = rules_of(cls)
         # Hypothesis' first example always picks the first rule, and should only advance time.
@@ -211,7 +213,6 @@ class SimulationMachine(RuleBasedStateMachine):
         functions.append(cls.teardown)
         cls._user_functions = tuple([function for function in functions if not _is_built_in(function)])
         cls._is_scripted = cls.max_duration_ms is None and not (cls.faults.kinds or cls._user_functions)
-        cls.TestCase = test_case_of(cls)  # type: ignore[assignment]  # in place of Hypothesis' descriptor
 
     @classmethod
     def _select_fault_rules(cls) -> None:
@@ -221,6 +222,9 @@ class SimulationMachine(RuleBasedStateMachine):
             built_in_rule = _fault_rule(kind)
             if getattr(cls, kind, None) in (None, built_in_rule):
                 setattr(cls, kind, built_in_rule if kind in cls.faults.kinds else None)
+        cls._own_fault_rules = tuple(
+            [kind for kind in cls._fault_rule_names if getattr(cls, kind) not in (None, _fault_rule(kind))]
+        )
         if cls.after_event in (None, _AFTER_EVENT):
             has_triggers = cls.faults.has_triggers and bool(cls.faults.kinds)
             cls.after_event = _AFTER_EVENT if has_triggers else None  # type: ignore[method-assign, assignment]  # None removes a rule
@@ -233,8 +237,6 @@ class SimulationMachine(RuleBasedStateMachine):
         self._last_ns = 0
         """The time at which the built-in rules stop advancing the run and injecting faults."""
         self._last_snapshot_ns = -1
-        self._outer_error = sys.exc_info()[1]
-        """An exception that the caller was already handling, which is not an error of this example."""
 
     # --- what a user's rules and invariants call -------------------------------------------------------------------
 
@@ -380,7 +382,8 @@ class SimulationMachine(RuleBasedStateMachine):
             is_allowed = kind in self.faults.kinds
         else:
             # A replay applies the faults of an instant before its steps, so keep that order here.
-            is_allowed = self._example.pace.allows(kind) and not self._stepper.is_after_step
+            is_offered = type(self._proposal) is fault_class or self._policy.allows(kind)
+            is_allowed = is_offered and not self._stepper.is_after_step
         if self.now_ns < self.faults.from_ns:
             return False
         return is_allowed and fault_class.is_possible(self.run.fault_state)
@@ -398,10 +401,11 @@ class SimulationMachine(RuleBasedStateMachine):
             >>> state.call("b", "get", "x").ok, state.call("b", "get", "x").ok
             (False, True)
         """
-        if self._example is not None:
-            self._example.pace.count()
+        is_proposed = fault is self._proposal  # a proposal may come while a user's rule waits
+        if self._example is not None and not is_proposed:
+            self._policy.count()
         if not isinstance(fault, Triggered):
-            self._stepper.inject(fault, lasts_ms, by_step=bool(self._steps.running))
+            self._stepper.inject(fault, lasts_ms, by_step=bool(self._steps.running) and not is_proposed)
         elif self._steps.running:
             problem = "a rule cannot add a fault that follows an event; use `sim.after_events` in `faults`"
             raise ArgumentError(f"{self.name}.inject", problem)
@@ -449,30 +453,19 @@ class SimulationMachine(RuleBasedStateMachine):
 
     @initialize()
     def _begin(self) -> None:
-        """Draw a scenario and a fault injector, and start the run."""
-        draws = current_draws()
-        cls = type(self)
-        self.teardown = self._end_example  # type: ignore[method-assign]  # so a subclass need not call `super().teardown()`
-        if "_judge" not in self.__dict__:  # Hypothesis' own search would judge no assertion and no check
+        """Draw a scenario and a fault policy, and start the run."""
+        # Hypothesis calls `teardown` right after the last rule. The example calls a user's after the quiet phase.
+        self.teardown = lambda: None  # type: ignore[method-assign]  # only for Hypothesis' loop
+        example = self._example
+        if example is None:  # Hypothesis' own search would judge no assertion and no check
             raise SettingError(
                 f"{self.name}: `run_state_machine_as_test` cannot judge a property. "
-                f"Let pytest collect the class, or call `{cls.__name__}.TestCase().runTest()`"
+                f"Let pytest collect the class, or call `{type(self).__name__}.TestCase().runTest()`"
             )
-        setup = Setup(
-            kinds=self._session.kinds,
-            limits=limits_of(self),
-            factory=cls,
-            claims=self._own_claims(),
-            has_own_fault_rules=any(
-                getattr(cls, kind) not in (None, _fault_rule(kind)) for kind in cls._fault_rule_names
-            ),
-            has_own_may=cls.may is not SimulationMachine.may,
-            tried_kinds=self._judge.turns.begin_example() if isinstance(self._judge, Judge) else None,
-        )
-        self._example = example = MachineExample(self, setup, self._steps, draws)
+        example.draw()
         self._last_ns = example.last_ns
         premises = self._check_premises(example.base)
-        example.start(self._start(example.base, self.assertions, example.observer), draws)
+        example.start(self._start(example.base, self.assertions, example.observer))
         example.goals |= premises
 
     def _check_premises(self, base: Scenario) -> Goals:
@@ -491,7 +484,6 @@ class SimulationMachine(RuleBasedStateMachine):
         if ms < 0 or ns < 0:
             raise ArgumentError(f"{self.name}.advance", f"time never goes back: {ms} ms")
         self._stepper.advance(self.now_ns + ms * NS_PER_MS + ns)
-        self._stepper.injector = self._stepper.injector.or_fallback()
 
     @precondition(lambda self: not self._is_scripted and self._last_snapshot_ns < self.now_ns < self._last_ns)
     @rule()
@@ -521,20 +513,31 @@ class SimulationMachine(RuleBasedStateMachine):
         :meta private:
         """
         if self._example is not None:
-            self._example.pace.count(after_event=True)
+            self._policy.count(after_event=True)
         self.run.inject_after(*fault)
 
     @property
     def _triggered_faults(self) -> st.SearchStrategy[tuple[Triggered, ...]]:
-        restart_events = () if self._example is None else self._example.timing.restart_events
+        restart_events = self._policy.timing.restart_events
         return triggered(self._kinds_after_event, self.faults, self.run.fault_state, self.run, restart_events)
 
     @property
     def _kinds_after_event(self) -> tuple[str, ...]:
         """The fault kinds that an event may trigger now."""
-        return tuple(
-            [kind for kind in self._stepper.injector.kinds_after_event() if self.may(fault_classes.fault_class(kind))]
-        )
+        return tuple([kind for kind in self._policy.kinds_after_event() if self.may(fault_classes.fault_class(kind))])
+
+    def _offer_to_rule(self, fault: Mutation) -> bool:
+        """Call the rule of a fault that the nemesis proposes, if `may` allows that now. Return whether it did."""
+        if type(self).may is not SimulationMachine.may and self._steps.is_initializing:
+            return False  # a user's `may` can rely on the `@initialize` rules
+        self._proposal = fault
+        try:
+            is_allowed = self.may(type(fault))
+            if is_allowed:
+                getattr(self, fault.kind)(fault=fault)
+        finally:
+            self._proposal = None
+        return is_allowed
 
     @invariant(check_during_init=True)
     def assertions_hold(self) -> None:
@@ -542,7 +545,7 @@ class SimulationMachine(RuleBasedStateMachine):
 
         :meta private:
         """
-        if self._example is not None and isinstance(self._judge, Judge) and self.run.newly_failed() is not None:
+        if self._example is not None and self._example.setup.stops_at_failure and self.run.newly_failed() is not None:
             raise AssertionFailedError
 
     def _advance_durations_ms(self) -> st.SearchStrategy[int]:
@@ -554,11 +557,34 @@ class SimulationMachine(RuleBasedStateMachine):
 
     # --- the parts of an example, and the hooks of Hypothesis' loop -------------------------------------------------
 
+    def _new_example(self, tried_kinds: Collection[str] | None, *, stops_at_failure: bool) -> MachineExample:
+        """Make this machine an example of a search or a sweep. The arguments are those of `Setup`."""
+        cls = type(self)
+        if not hasattr(self, "_session"):
+            raise ArgumentError(f"{self.name}.__init__", "must call `super().__init__()`")
+        setup = Setup(
+            kinds=self._session.kinds,
+            limits=limits_of(self),
+            factory=cls,
+            claims=self._own_claims(),
+            own_fault_rules=cls._own_fault_rules,
+            has_own_may=cls.may is not SimulationMachine.may,
+            tried_kinds=tried_kinds,
+            stops_at_failure=stops_at_failure,
+        )
+        self._example = MachineExample(self, setup, self._steps)
+        return self._example
+
+    @property
+    def _policy(self) -> FaultPolicy:
+        assert self._example is not None, "only an example draws faults"
+        return self._example.policy
+
     def _start(
         self, scenario: Scenario, declared: tuple[Declared, ...], observer: Effects | None = None
     ) -> TimeStepper:
         run = Simulation(scenario, self._session.kinds, declared, observer, limits_of(self), self.faults.peers)
-        self._stepper_or_none = TimeStepper(run)
+        self._stepper_or_none = TimeStepper(run, self._offer_to_rule)
         return self._stepper_or_none
 
     @property
@@ -578,37 +604,25 @@ class SimulationMachine(RuleBasedStateMachine):
         return tuple([function.__name__ for function in cls._user_functions if can_fail(function, cls)])
 
     def _choose_rule(self, draws: Draws) -> tuple[Any, dict[str, Any]]:
-        return (_BEGIN, {}) if self._example is None else self._steps.choose_rule(draws)
+        if self._stepper_or_none is None:
+            return next(item for item in self._parts.initializers if _is_built_in(item.function)), {}
+        return self._steps.choose_rule(draws)
 
     def check_invariants(self, *_arguments: object) -> None:
         """Check the invariants whose preconditions hold. Hypothesis calls this after each step.
 
         :meta private:
         """
-        if not hasattr(self, "_session"):
-            raise ArgumentError(f"{self.name}.__init__", "must call `super().__init__()`")
         if self._stepper_or_none is not None:
             if self.run.abort is not None:  # a user's rule has swallowed the exception
                 raise self.run.abort
             self._steps.check_invariants()
-
-    def _end_example(self) -> None:
-        """Finish the example. Hypothesis calls this as `teardown`, in a `finally` block.
-
-        If a step has raised an exception, that exception is therefore still in `sys.exc_info`.
-        """
-        __tracebackhide__ = True
-        del self.teardown  # break the reference cycle that `_begin` created
-        error = sys.exc_info()[1]
-        if self._example is not None:
-            self._example.end(None if error is self._outer_error else error, self._judge)
 
 
 def _is_built_in(function: Callable[..., Any]) -> bool:
     return function.__module__ in (__name__, RuleBasedStateMachine.__module__)
 
 
-(_BEGIN,) = rules_of(SimulationMachine).initializers
 _AFTER_EVENT: Final = SimulationMachine.after_event
 
 

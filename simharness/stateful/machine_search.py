@@ -7,30 +7,31 @@ The settings of a subclass of that `TestCase` override those of the machine, whi
 attributes such as `max_examples` or from `@settings`. Machines are typed as `Any` because
 `machine.py` imports this module.
 
-This module shares three private attributes with `SimulationMachine`:
+This module uses these private members of `SimulationMachine`:
 
-- `_judge`, set here on each instance, receives the finished example.
+- `_new_example` prepares an instance for one example.
+- `_own_fault_rules` names the built-in fault rules that the user has replaced.
 - `_own_settings` stores those values of `@settings` that have no public class attribute.
 - `_is_scripted` is true if the drawn scenario is the whole example, so rules only advance time.
 """
 
+from collections.abc import Collection
 from functools import partial
 from types import FunctionType
-from typing import Any, Final
+from typing import Any, Final, cast
 from unittest import TestCase
 
 from hypothesis import settings
 
 from simharness.search.draws._hypothesis import EXAMPLES, REPRODUCE_FAILURE, SEED
-from simharness.search.judge import Judge
 from simharness.search.runner import search
 from simharness.search.settings import OwnSettings, SearchSettings, SettingError, changed_settings, sizes_of
 from simharness.simulator.engine.execution import Limits
 from simharness.stateful import _hypothesis
-from simharness.stateful.hypothesis_loop import ExampleRunner, Keep, SearchableProperty
+from simharness.stateful.example_loop import ExampleRunner, SearchableProperty
 from simharness.stateful.known_failure_update import update_for_property
+from simharness.stateful.machine_example import MachineExample, Outcome
 from simharness.stateful.steps.rules_hold import reference_to
-from simharness.stateful.steps.runner import tracking_checkers
 
 MIN_STEPS: Final = 8
 """An example's time is split into at least this many steps, so that faults can come between them."""
@@ -70,25 +71,21 @@ def searchable_machine(machine: Any, given: settings | None = None) -> Searchabl
     # Register the class now: a known failure may refer to a machine that cannot be imported.
     reference_to(machine)
 
-    def runner(judge: Judge | Keep, search_settings: SearchSettings) -> ExampleRunner:
-        def build() -> Any:
-            instance = machine()
-            instance._judge = judge  # noqa: SLF001  # see the module docstring
-            return instance
-
+    def runner(search_settings: SearchSettings, stops_at_failure: bool) -> ExampleRunner:  # noqa: FBT001  # a callback
         hypothesis_settings = search_settings.hypothesis
         if machine._is_scripted:  # noqa: SLF001  # see the module docstring
             # One step starts the run, and the others only advance time.
             hypothesis_settings = settings(hypothesis_settings, stateful_step_count=1 + MIN_STEPS)
-        run_steps = _hypothesis.example_runner(build, hypothesis_settings)
+        run_rules = _hypothesis.rule_loop(hypothesis_settings)
 
-        def run_example(data: Any) -> None:
+        def run_example(tried_kinds: Collection[str] | None) -> Outcome | None:
             __tracebackhide__ = True
-            with tracking_checkers():
-                run_steps(data)
+            example = machine()._new_example(tried_kinds, stops_at_failure=stops_at_failure)  # noqa: SLF001  # as above
+            return cast("MachineExample", example).run(run_rules)
 
         return run_example
 
+    rules = [*machine.faults.kinds, *(["after_event"] if machine.after_event else [])]
     return SearchableProperty(
         name=machine.name,
         settings=_own_settings(machine, given),
@@ -97,6 +94,7 @@ def searchable_machine(machine: Any, given: settings | None = None) -> Searchabl
         faults=machine.faults,
         requires=None if machine.requires is None else tuple(machine.requires),
         class_name=machine.__name__,
+        fault_rules=tuple([name for name in rules if name not in machine._own_fault_rules]),  # noqa: SLF001  # as above
         update_saved=partial(update_for_property, machine),
     )
 

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from types import FunctionType, MappingProxyType
 from typing import Any, Final, NamedTuple
 
+from hypothesis import reject
 from hypothesis import strategies as st
 
 from simharness.search import session_options
@@ -20,7 +21,7 @@ from simharness.search.settings import choose_settings
 from simharness.search.shrink.origin import Origin
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
 from simharness.simulator.scenario.scenario import Scenario
-from simharness.stateful.hypothesis_loop import SearchableProperty
+from simharness.stateful.example_loop import SearchableProperty
 from simharness.stateful.machine import SimulationMachine
 from simharness.stateful.machine_search import searchable_machine
 from simharness.support.code_reference import reference_of
@@ -90,22 +91,16 @@ class SeededExamples:
 
 def _example_strategy(test: SearchableProperty) -> st.SearchStrategy[DrawnExample]:
     """Return the examples of a test, without a verdict. Each one runs while it is drawn."""
-    kept: list[DrawnExample] = []
-
-    def keep(example: Example, origin: Callable[[], Origin]) -> None:
-        kept.append(DrawnExample(example.run.scenario, example.limits, ran=example, origin=origin))
-
-    run_example = test.runner(keep, choose_settings(test.settings, session_options.current().options))
+    run_example = test.runner(choose_settings(test.settings, session_options.current().options), False)  # noqa: FBT003
 
     @st.composite
     def examples(draw: st.DrawFn) -> DrawnExample:
-        try:
-            run_example(draw(st.data()))
-        except BaseException as error:
-            # A failing example reaches `keep` first and then raises. It is still a valid draw.
-            if not kept or is_interrupt(error):
-                raise
-        return kept.pop()
+        draw(st.data())  # the example draws from it
+        outcome = run_example(None)
+        if outcome is None:
+            reject()
+        example = outcome.example
+        return DrawnExample(example.run.scenario, example.limits, ran=example, origin=outcome.origin)
 
     return examples()
 

@@ -10,9 +10,10 @@ from collections.abc import Sequence
 from typing import Any, Final
 from unittest import mock
 
+from simharness.stateful.fault_injectors.policy import Policy
+
 import simharness as sim
 from simharness.simulator.scenario.assertions import worst_outcome
-from simharness.stateful.fault_injectors.policy import Policy
 from simharness.stateful.machine import property_named
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.systems.raft.checks import one_leader_per_term, same_commands_applied

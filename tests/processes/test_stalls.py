@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
+from simharness.stateful.fault_injectors.policy import Policy
 
 import simharness as sim
 from simharness.processes.faults.delays import Stall
@@ -15,7 +16,6 @@ from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario.faults.peers import Restart
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
-from simharness.stateful.fault_injectors.policy import Policy
 from simharness.stateful.seeded_examples import SeededExamples
 from tests.faults import kinds_in
 from tests.processes.running import MS, S, run, run_scenario, scenario_of

@@ -5,6 +5,7 @@ from unittest import mock
 
 import pytest
 from hypothesis import find
+from simharness.stateful.nemesis_subject import PropertySubject
 
 import simharness as sim
 from simharness.search.draws._hypothesis import seeded_draws
@@ -18,7 +19,6 @@ from simharness.simulator.plugins.fault_classes import ENDS
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.faults.network import Heal, Partition
 from simharness.simulator.scenario.faults.peers import PeerKill, PeerPause, Restart
-from simharness.stateful.fault_injectors.subject import PropertySubject
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.support.errors import ArgumentError
 from tests.faults import PROPERTY_FAULTS

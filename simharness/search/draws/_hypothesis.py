@@ -5,39 +5,37 @@ Hypothesis builds every value from a sequence of primitive random *choices*, whi
 Its public API hides them, but we need to record, replay and shrink them. `Draws` is our handle on
 one such sequence, which can come from:
 
-- the example that Hypothesis is running (`current_draws`);
+- the running example (`current_draws`), which `ExampleDraws` begins;
 - a seed (`seeded_draws`, `draw_seeded`); or
 - choices that were recorded earlier (`replayed_draws`, `draw_from`, `shrink_choices`).
 
-`tests/private_names.toml` lists each private name that we use, and `pyproject.toml` allows only
-tested versions of Hypothesis.
+`tests/private_names.toml` gives the reason for each private name, and `compatibility.py` checks that it exists.
 """
 
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import wraps
 from hashlib import shake_256
 from random import Random
-from typing import Any, Concatenate, Final, ParamSpec, TypeVar, cast
+from time import perf_counter
+from typing import Any, Concatenate, Final, Literal, ParamSpec, TypeVar, cast
 
-import hypothesis
 from hypothesis import HealthCheck, Phase, Verbosity, given, settings
 from hypothesis import strategies as st
 from hypothesis._settings import local_settings
 from hypothesis.control import BuildContext, current_build_context
-from hypothesis.core import encode_failure
 from hypothesis.database import choices_from_bytes, choices_to_bytes
 from hypothesis.errors import StopTest, UnsatisfiedAssumption
 from hypothesis.internal.conjecture.choice import choice_permitted
 from hypothesis.internal.conjecture.data import ConjectureData
 from hypothesis.internal.conjecture.engine import ConjectureRunner
-from hypothesis.internal.conjecture.providers import AVAILABLE_PROVIDERS, GLOBAL_CONSTANTS, HypothesisProvider
+from hypothesis.internal.conjecture.providers import GLOBAL_CONSTANTS, HypothesisProvider
 from hypothesis.internal.conjecture.shrinker import sort_key
+from hypothesis.internal.entropy import deterministic_PRNG
 from hypothesis.reporting import with_reporter
-from hypothesis.stateful import (
-    RuleBasedStateMachine,
-)
+from hypothesis.stateful import RuleBasedStateMachine
+from hypothesis.statistics import note_statistics
 
 from simharness.search.shrink.origin import Choices
 
@@ -55,8 +53,6 @@ REPRODUCE_FAILURE: Final = "_hypothesis_internal_use_reproduce_failure"
 EXAMPLES: Final = "hypothesis_explicit_examples"
 SETTINGS: Final = "_hypothesis_internal_use_settings"
 """The attributes that `@seed`, `@reproduce_failure`, `@example` and `@settings` set on a function."""
-DATABASE_KEY: Final = "_hypothesis_internal_add_digest"
-"""The attribute that gives tests with the same source different keys in the database. Else one erases the failures of another."""
 
 REJECTED: Final = (StopTest, UnsatisfiedAssumption)
 """The exceptions with which a strategy or `assume` abandons an example."""
@@ -67,25 +63,8 @@ Hypothesis replaces a choice of the wrong type or range with the simplest valid 
 """
 _MAX_EXAMPLE_SIZE: Final = 1 << 16
 """More bytes or choices than Hypothesis lets one example use."""
-_BACKEND: Final = "simharness"
-
-
-@contextmanager
-def independent_examples(parent: settings) -> Iterator[settings]:
-    """Yield settings with which Hypothesis draws each example from scratch. They work only inside the block.
-
-    With its default backend, Hypothesis keeps the first tenth of the examples as short as possible,
-    and follows many examples with up to five mutations. That suits tests that take a millisecond. A
-    simulation can take seconds, and such examples find few bugs. Hypothesis does neither if the
-    same backend has another name.
-    """
-    is_nested = _BACKEND in AVAILABLE_PROVIDERS
-    AVAILABLE_PROVIDERS[_BACKEND] = AVAILABLE_PROVIDERS["hypothesis"]
-    try:
-        yield settings(parent, backend=_BACKEND)
-    finally:
-        if not is_nested:
-            del AVAILABLE_PROVIDERS[_BACKEND]
+SIMPLEST: Final = (0,) * _MAX_EXAMPLE_SIZE
+"""The choices that give each strategy's simplest value."""
 
 
 class _WithoutConstants(HypothesisProvider):
@@ -107,7 +86,16 @@ class _WithBuiltInConstants(HypothesisProvider):
 
 
 def _no_test() -> None:
-    """Stand for the test function, which a `BuildContext` requires, outside a search."""
+    """Stand for the test function, which a `BuildContext` requires."""
+
+
+def _data_from(choices: Choices) -> ConjectureData:
+    """Return data that begins with these choices, and is the same in each process after them too."""
+    return ConjectureData(prefix=choices, random=Random(0), provider=_WithoutConstants)  # noqa: S311  # seeded
+
+
+def _seeded_data(seed: str | None, provider: type[HypothesisProvider]) -> ConjectureData:
+    return _data_from(SIMPLEST) if seed is None else ConjectureData(random=Random(seed), provider=provider)  # noqa: S311  # seeded
 
 
 class Draws:
@@ -123,15 +111,6 @@ class Draws:
     def pick(self, items: Sequence[_T]) -> _T:
         """Draw one of a few items, with the same choices as `sampled_from`, but without building a strategy."""
         return items[self._data.draw_integer(0, len(items) - 1) if len(items) > 1 else 0]
-
-    def dictate(self, flags: Sequence[bool]) -> list[bool]:
-        """Return the flags, and record them as choices. A replay returns the recorded flags instead.
-
-        An example can thus depend on earlier examples, and still be repeated from its choices alone.
-        """
-        data = self._data
-        is_replay = len(data.choices) < len(data.prefix or ())
-        return [data.draw_boolean(forced=None if is_replay else flag) for flag in flags]
 
     def shuffled(self, items: Sequence[_T]) -> list[_T]:
         """Draw an order of a few items."""
@@ -156,7 +135,6 @@ class Draws:
         """
         if self._can_aim:
             self._data.prefix = (*self.choices, *choices, *_PADDING)
-            self._data.max_choices = len(self._data.prefix)
 
     def serve(self, machine: RuleBasedStateMachine) -> None:
         """Make `st.runner()` and bundles draw from a machine."""
@@ -171,17 +149,51 @@ class _StandaloneDraws(Draws):
             return super().__call__(strategy)
 
 
+class ExampleDraws(Draws):
+    """The draws of one example of a search. They are random, or repeat some choices."""
+
+    def __init__(self, source: Random | Choices) -> None:
+        super().__init__(ConjectureData(random=source) if isinstance(source, Random) else _data_from(source))
+        self._seconds = 0.0
+
+    @contextmanager
+    def running(self, test_settings: settings) -> Iterator[None]:
+        """Run a block as `@given` runs an example, so that `assume`, `note` and `event` work, and `random` is seeded."""
+        __tracebackhide__ = True
+        began = perf_counter()
+        try:
+            with local_settings(test_settings), deterministic_PRNG(), BuildContext(self._data, wrapped_test=_no_test):
+                yield
+        finally:
+            self._seconds = perf_counter() - began
+
+    @property
+    def has_target(self) -> bool:
+        """Whether the example has called `hypothesis.target`."""
+        return bool(self._data.target_observations)
+
+    def statistics(self, status: Literal["valid", "invalid", "interesting"], events: Iterable[str]) -> dict[str, Any]:
+        """Return the example's entry for `show_statistics`. `events` are added to those of `hypothesis.event`."""
+        own_events = [name if value == "" else f"{name}: {value}" for name, value in self._data.events.items()]
+        times = {"runtime": self._seconds, "drawtime": sum(self._data.draw_times.values())}
+        return {"status": status, "events": sorted({*own_events, *events}), **times}
+
+
+def show_statistics(examples: Sequence[dict[str, Any]], failures: int, stopped_because: str) -> None:
+    """Give `--hypothesis-show-statistics` the examples of a search, and the number of its distinct failures."""
+    seconds = sum(example["runtime"] for example in examples)
+    phase = {"duration-seconds": seconds, "test-cases": examples, "distinct-failures": failures}
+    note_statistics(cast("Any", {"generate-phase": phase, "stopped-because": stopped_because}))
+
+
 def current_draws() -> Draws:
-    """Return the draws of the example that Hypothesis is running."""
+    """Return the draws of the running example."""
     return Draws(current_build_context().data)
 
 
 def seeded_draws(seed: str | None) -> Draws:
     """Return draws that depend only on `seed`, not on the running example. None gives the simplest values."""
-    if seed is None:
-        data = ConjectureData.for_choices((0,) * _MAX_EXAMPLE_SIZE)
-    else:
-        data = ConjectureData(random=Random(seed), provider=_WithoutConstants)  # noqa: S311  # seeded
+    data = _seeded_data(seed, _WithoutConstants)
     data.max_length = 2**62  # no limit: a long run may draw many faults
     return _StandaloneDraws(data)
 
@@ -191,10 +203,7 @@ def draw_seeded(draw: Callable[[Draws], _T], seed: str | None) -> _T | None:
 
     A seed gives the same values in each process, and None gives the simplest ones.
     """
-    if seed is None:
-        data = ConjectureData.for_choices((0,) * _MAX_EXAMPLE_SIZE)
-    else:
-        data = ConjectureData(random=Random(seed), provider=_WithBuiltInConstants)  # noqa: S311  # seeded
+    data = _seeded_data(seed, _WithBuiltInConstants)
     with suppress(*REJECTED), with_reporter(lambda _: None), BuildContext(data, wrapped_test=_no_test):
         return draw(Draws(data))
     return None
@@ -203,7 +212,7 @@ def draw_seeded(draw: Callable[[Draws], _T], seed: str | None) -> _T | None:
 @contextmanager
 def replayed_draws(notes: list[str] | None = None) -> Iterator[Draws]:
     """Yield draws that replay the choices given to `Draws.aim`. `notes` collects calls of `hypothesis.note`."""
-    data = ConjectureData.for_choices(_PADDING)
+    data = _data_from(_PADDING)
     verbosity = Verbosity.quiet if notes is None else Verbosity.normal
     replay_settings = settings(verbosity=verbosity, suppress_health_check=[HealthCheck.nested_given])
 
@@ -231,11 +240,6 @@ def decode_choices(word: str) -> Choices | None:
         return choices_from_bytes(b64decode(word, validate=True))
     except ValueError:
         return None
-
-
-def reproduce_failure_line() -> str:
-    """Return the decorator that repeats the example which Hypothesis is running."""
-    return f"@reproduce_failure({hypothesis.__version__!r}, {encode_failure(current_draws().choices)!r})"
 
 
 def shrink_choices(first: Choices, test: Callable[[Draws, Callable[[], bool]], bool]) -> None:

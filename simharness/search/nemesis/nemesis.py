@@ -1,19 +1,16 @@
 """Carry out plans during a run. Jepsen calls the process that injects faults the nemesis.
 
-This module decides when each incident begins, and `injection.py` then injects all its faults and repairs at
-once. The scenario gets only plain faults with named peers, so it replays and shrinks without a plan.
+This module decides when each incident begins, and `injection.py` then gives the `Subject` all its faults and
+repairs at once. The scenario gets only plain faults with named peers, so it replays and shrinks without a plan.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import cycle
 from typing import Final
 
-from simharness.search.draws._hypothesis import Draws
-from simharness.search.example.fault_injector import FaultInjector
 from simharness.search.example.simulation import Simulation
-from simharness.search.nemesis.dense_plans import draw_dense_plan
 from simharness.search.nemesis.injection import StepInjector
-from simharness.search.nemesis.plans import Cue, Incident, Plan, Window, draw_plan
+from simharness.search.nemesis.plans import Cue, Incident, Plan, Window
 from simharness.search.nemesis.subject import Moment, Subject
 from simharness.support.units import NS_PER_MS
 
@@ -30,43 +27,48 @@ _FAILOVERS_TO_RECOVER: Final = 2
 _AIMS_AT_ACTION: Final = (Cue.ACTION_BEGUN, Cue.ACTION_DONE)
 
 
-class Nemesis(FaultInjector):
-    """Draws a plan for each window of a subject, and injects its steps as time passes.
+class Nemesis:
+    """Follows a plan in each window of a subject. Time must pass only through the nemesis, so that it sees each cue.
 
-    If the first window is already open, its plan is drawn at once. A property relies on that, because
-    `advance` also runs inside the user's rules, where a draw would be recorded as part of that rule.
+    If the first window is already open, `plan_of` is called at once. A property relies on that, because
+    time also passes inside the user's rules, where a draw would be recorded as part of that rule.
     """
 
-    def __init__(self, run: Simulation, draws: Draws, subject: Subject) -> None:
-        super().__init__(run)
-        self._draws = draws
+    def __init__(self, run: Simulation, subject: Subject, plan_of: Callable[[Window], Plan]) -> None:
+        self._run = run
         self._subject = subject
+        self._plan_of = plan_of
         self._execution: _Execution | None = None
         self._follow_window()
 
     def advance(self, to_ns: int) -> None:
-        """Let time pass until `to_ns`, and inject the steps that become due.
+        """Let time pass until `to_ns`.
 
         Raises:
             EngineAbort: If the run is aborted.
         """
+        while self._run.now_ns < to_ns:
+            self.advance_once(to_ns)
+
+    def advance_once(self, limit_ns: int) -> None:
+        """Let a little time pass, at most until `limit_ns`, and begin the incidents whose cues have come."""
         run = self._run
-        while run.now_ns < to_ns and not run.has_ended:
-            due_ns = self._execution.due_ns if self._execution else None
-            moments = self._subject.advance_once(to_ns if due_ns is None else min(to_ns, max(due_ns, run.now_ns + 1)))
-            if not run.has_ended:
-                self._follow_window()
-                if self._execution:
-                    self._execution.observe(moments)
-        run.advance(max(run.now_ns, to_ns))
+        if run.has_ended:
+            run.advance(limit_ns)
+            return
+        due_ns = self._execution.due_ns if self._execution else None
+        moments = self._subject.advance_once(limit_ns if due_ns is None else min(limit_ns, max(due_ns, run.now_ns + 1)))
+        if not run.has_ended:
+            self._follow_window()
+            if self._execution:
+                self._execution.observe(moments)
 
     def _follow_window(self) -> None:
         window = self._subject.window
         if window is None:
             self._execution = None
         elif self._execution is None or self._execution.window is not window:
-            draw = draw_dense_plan if window.failover_ms else draw_plan
-            self._execution = _Execution(draw(self._draws, window), window, self._run, self._subject)
+            self._execution = _Execution(self._plan_of(window), window, self._run, self._subject)
 
 
 class _Track:
@@ -113,8 +115,8 @@ class _Track:
         cue = self.incident.cue
         self._cues_to_skip = self.incident.skipped_cues
         self.waits_from_ns = self.waits_until_ns = from_ns
-        if cue is Cue.EVENT:
-            self.waits_until_ns = self._window.last_ns  # a test that names its events wants no faults at other times
+        if cue in (Cue.EVENT, Cue.WORK):
+            self.waits_until_ns = self._window.last_ns  # a fault at another time is unwanted, or would miss the program
         elif cue in (Cue.REPLY, Cue.WRITE) and self._window.failover_ms:
             self.waits_until_ns += _FAILOVERS_TO_RECOVER * self._window.failover_ms * NS_PER_MS
         elif cue is Cue.MESSAGE and self._window.message_sites:
@@ -140,6 +142,7 @@ class _Execution:
         series = (plan.incidents, plan.noise, plan.actions)
         self._tracks = [_Track(incidents, window, start_ns) for incidents in series if incidents]
         self._awaits_agreement = plan.awaits_agreement
+        self._max_steps = window.max_steps if plan.is_repeated else len(plan.incidents)
         if subject.is_working:
             until_start_ms = max(0, window.start_ns - run.now_ns) // NS_PER_MS
             background = [step._replace(delay_ms=until_start_ms) for step in plan.background]
@@ -149,7 +152,7 @@ class _Execution:
 
     @property
     def _is_over(self) -> bool:
-        max_steps = self.window.max_steps if self._subject.is_working else _MAX_STEPS_WITHOUT_WORK
+        max_steps = self._max_steps if self._subject.is_working else _MAX_STEPS_WITHOUT_WORK
         return not self._tracks or self._injector.steps_taken >= max_steps or self._run.now_ns >= self.window.last_ns
 
     @property

@@ -85,6 +85,8 @@ class Cue(Enum):
     """No incident waits for this. It cancels a fault that would be aimed at the action."""
     EVENT = auto()
     """An event that the test has named with `sim.after_events`."""
+    WORK = auto()
+    """A millisecond in which a property's only peer has run; see `fault_timing.py`."""
 
 
 class Step(NamedTuple):
@@ -139,6 +141,8 @@ class Plan(NamedTuple):
     """A third series, of operator actions."""
     awaits_agreement: bool = False
     """Whether it rests after an outage until the members agree on their leaders. Further faults might repair a lasting split."""
+    is_repeated: bool = True
+    """If not, it ends after as many steps as it has `incidents`."""
 
 
 class Window(NamedTuple):

@@ -76,7 +76,7 @@ class Subject(Protocol):
         """Tell whether a further fault of this kind would only wait behind others."""
 
     def inject(self, mutation: Mutation, trigger: After | None) -> None:
-        """Add a fault or a repair, dated now or later, to the run."""
+        """Take a fault or a repair, dated now or later. A property proposes it to its rules."""
 
 
 class MessageCounts:

@@ -13,14 +13,14 @@ applies it either at the `nth` visit of one `line`, or with the probability `pro
 million) at each opportunity, until the delays add up to `total_ns`.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final
 
 import msgspec
 from hypothesis import strategies as st
 
 from simharness.processes.faults.delays import PROGRAM_STALLED, Stall
-from simharness.processes.faults.timing import WorkSchedule
+from simharness.processes.faults.timing import draw_work_instants
 from simharness.processes.shared.service_events import (
     FAULTS_BEGAN,
     FAULTS_ENDED,
@@ -29,7 +29,6 @@ from simharness.processes.shared.service_events import (
     VisitedLine,
 )
 from simharness.search.draws._hypothesis import Draws
-from simharness.search.example.fault_injector import FaultInjector
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.services.faults.fault_blocks import STALL_AS_CLIENT_NS
@@ -83,22 +82,23 @@ def _stall_from_now(run: Simulation, delay_ns: int, **fields: Any) -> None:
     run.inject(Stall(at_ns=run.now_ns, peer=TEST_PEER, duration_ns=remaining_ns, delay_ns=delay_ns, **fields))
 
 
-class FunctionFaults(FaultInjector):
+class FunctionFaults:
     """Stalls or pauses the test peer at random inside its blocks.
 
-    It wraps `service_injector`, which advances the run and injects the faults of all other peers.
+    It wraps `advance_services`, which advances the run and injects the faults of all other peers.
     Each block draws a fault kind, until one draws stalls. Those stalls then cover all later blocks
     too. Pauses end with their block, and share one budget for the whole run.
     """
 
-    def __init__(self, run: Simulation, draws: Draws, service_injector: FaultInjector) -> None:
-        super().__init__(run)
+    def __init__(self, run: Simulation, draws: Draws, advance_services: Callable[[int], None]) -> None:
+        self._run = run
         self._draws = draws
-        self._service_injector = service_injector
+        self._advance_services = advance_services
         self._events = _EventReader(run)
         self._has_stalls = False
-        self._pause_schedule: WorkSchedule | None = None
-        """Decides when to pause. It is None unless the open block has drawn pauses."""
+        self._instants = 0
+        self._pause_instants: list[int] = []
+        """The instants of the open block that are followed by a pause. Those during a pause do not count."""
         self._pause_budget_ms = _TOTAL_ALONE_MS
         self._paused_until_ns = 0
 
@@ -110,9 +110,9 @@ class FunctionFaults(FaultInjector):
         """
         run = self._run
         while not run.has_ended and run.next_ns < to_ns:
-            self._service_injector.advance(run.next_ns + 1)
+            self._advance_services(run.next_ns + 1)
             self._after_instant()
-        self._service_injector.advance(to_ns)
+        self._advance_services(to_ns)
 
     def _after_instant(self) -> None:
         run = self._run
@@ -121,11 +121,14 @@ class FunctionFaults(FaultInjector):
         block_events = [event for event in self._events.read_new() if event["kind"] in (FAULTS_BEGAN, FAULTS_ENDED)]
         if block_events:
             # One block may end and another begin in the same instant, so only the last event counts.
-            self._pause_schedule = None
+            self._instants = 0
+            self._pause_instants = []
             if block_events[-1]["kind"] == FAULTS_BEGAN:
                 self._begin_block(block_events[-1])
-        elif self._pause_schedule is not None and run.now_ns > self._paused_until_ns and self._pause_schedule.is_due():
-            self._pause()
+        elif run.now_ns > self._paused_until_ns:
+            self._instants += 1
+            if self._instants in self._pause_instants:
+                self._pause()
 
     def _begin_block(self, block: Mapping[str, Any]) -> None:
         """Draw the test peer's faults for a block, given its `FaultsBegan` event."""
@@ -141,7 +144,7 @@ class FunctionFaults(FaultInjector):
         elif kind == Stall.kind:
             self._stall(STALL_AS_CLIENT_NS, _TOTAL_AS_CLIENT_MS)
         elif kind == PeerPause.kind:
-            self._pause_schedule = WorkSchedule(self._draws)
+            self._pause_instants = draw_work_instants(self._draws)
 
     def _stall(self, longest_ns: int, total_ms: int) -> None:
         self._has_stalls = True
@@ -154,14 +157,14 @@ class FunctionFaults(FaultInjector):
             self._run.inject(PeerPause(at_ns=self._run.now_ns, peer=TEST_PEER, duration_ns=length_ms * NS_PER_MS))
 
 
-class StallsAtLines(FaultInjector):
+class StallsAtLines:
     """Stalls the test peer at the lines that `StallPlanner` has chosen, and optionally at random.
 
     Call `advance` until the run ends, then `findings`.
     """
 
     def __init__(self, run: Simulation, draws: Draws, planned: PlannedExample, max_stall_ns: int) -> None:
-        super().__init__(run)
+        self._run = run
         self._draws = draws
         self._planned = planned
         self._max_stall_ns = max_stall_ns

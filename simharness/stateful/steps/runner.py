@@ -21,7 +21,7 @@ from hypothesis.errors import UnsatisfiedAssumption
 from simharness.search.draws._hypothesis import Draws, current_draws, replayed_draws
 from simharness.search.draws.numbers import pick
 from simharness.search.example.simulation import Simulation
-from simharness.search.example.step import CHECK, TEARDOWN, Step, is_step_error
+from simharness.search.example.step import CHECK, TEARDOWN, Step, is_skip, is_step_error
 from simharness.stateful import _hypothesis
 from simharness.stateful._hypothesis import Rules, is_possible
 from simharness.support.errors import ArgumentError, EngineAbort
@@ -78,6 +78,13 @@ class StepRunner:
         """True only in a search."""
         self._is_torn_down = False
         self._open_step: _OpenStep | None = None
+
+    @property
+    def is_initializing(self) -> bool:
+        """Whether a user's rule with `@initialize` is running, or has yet to run."""
+        return bool(self._pending_initializers) or any(
+            rule.function.__name__ == self.running for rule in self.parts.initializers
+        )
 
     # --- a search --------------------------------------------------------------------------------------------------
 
@@ -233,7 +240,7 @@ class StepRunner:
         """Close the hosts, and call `teardown` if it has not run as a step.
 
         In that case `teardown` only serves to free resources. The example was cut short, so
-        failures in it are ignored.
+        failures and skips in it are ignored.
         """
         with suppress(EngineAbort):  # the run has reported it, or an earlier failure comes first
             run.close()
@@ -242,5 +249,7 @@ class StepRunner:
             try:
                 self.tear_down()
             except BaseException as error:
-                if not (is_step_error(error) or isinstance(error, EngineAbort | UnsatisfiedAssumption)):
+                if not (
+                    is_step_error(error) or is_skip(error) or isinstance(error, EngineAbort | UnsatisfiedAssumption)
+                ):
                     raise

@@ -1,4 +1,4 @@
-"""Show the example of a property to the nemesis (`search/nemesis/`).
+"""Show the example of a property to the nemesis (`search/nemesis/`), and propose the nemesis' faults to the rules.
 
 The whole time for faults is one window. Cues come from the messages that the run delivers, so the peers
 need not record any event. A *client* is a peer that has recorded an `Operation`.
@@ -7,17 +7,16 @@ need not record any event. A *client* is a peer that has recorded an `Operation`
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from simharness.search.example.simulation import Simulation
-from simharness.search.faults.allowed import Faults
+from simharness.search.nemesis.fault_timing import FaultTiming
 from simharness.search.nemesis.leaders import Leaders
 from simharness.search.nemesis.plans import Cue, Window
 from simharness.search.nemesis.subject import MessageCounts, Moment
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.triggers import After
+from simharness.stateful.time_stepper import TimeStepper
 from simharness.support.units import NS_PER_MS
 
-_MAX_STEPS: Final = 128
 _LEADER_POLL_NS: Final = 10 * NS_PER_MS
 """The shortest time between two calls of the user's function."""
 
@@ -26,47 +25,32 @@ class PropertySubject:
     """The `Subject` of a property. Its faults have fixed times.
 
     Args:
-        run: The run. It must have an observer.
-        allowed: The property's faults.
-        last_ns: No fault begins at this time or later.
+        stepper: Has the run, and takes the proposals. Without an observer, the run's messages give no cues.
+        window: The time for faults, and their limits.
+        timing: Knows when the hosts work.
         name_leader: Calls the user's function that names the leader. None to guess it.
-        due_kinds: As in `Window`.
     """
 
     is_working = True
     served_ns = 0
 
     def __init__(
-        self,
-        run: Simulation,
-        allowed: Faults,
-        last_ns: int,
-        name_leader: Callable[[], str | None] | None,
-        due_kinds: tuple[str, ...] = (),
+        self, stepper: TimeStepper, window: Window, timing: FaultTiming, name_leader: Callable[[], str | None] | None
     ) -> None:
-        assert run.delays is not None
-        self._run = run
+        self._run = run = stepper.run
+        self._stepper = stepper
+        self.window = window
+        self._timing = timing
         self._name_leader = name_leader
-        self._deliveries = run.delays.deliveries
-        self._leaders = Leaders(run.delays.leaders)
+        self._deliveries = [] if run.delays is None else run.delays.deliveries
+        self._leaders = Leaders([] if run.delays is None else run.delays.leaders)
         self.shards = self.parents = ()
         self.members_agree = True
-        self.window = Window(
-            allowed=allowed,
-            allowed_ends=allowed.kinds,
-            state=run.fault_state,
-            start_ns=allowed.from_ns,
-            work_ns=max(0, last_ns - allowed.from_ns),
-            last_ns=last_ns,
-            max_steps=_MAX_STEPS,
-            has_listed_faults=False,
-            due_kinds=due_kinds,
-        )
         self._message_counts = MessageCounts()
         self._deliveries_read = 0
         self._records_read = 0
         self._next_poll_ns = 0
-        self._injected: list[Mutation] = []
+        self._proposed: list[Mutation] = []
 
     @property
     def servers(self) -> tuple[str, ...]:
@@ -85,6 +69,8 @@ class PropertySubject:
         run = self._run
         run.advance(min(limit_ns, (max(run.now_ns, run.next_ns) // NS_PER_MS + 1) * NS_PER_MS))
         moments = [*self._read_deliveries(), *self._read_events()]
+        if self._timing.has_worked(run):
+            moments.append(Moment(Cue.WORK))
         if self._name_leader is not None and run.now_ns >= self._next_poll_ns:
             self._next_poll_ns = run.now_ns + _LEADER_POLL_NS
             self._leaders.name(self._name_leader(), run.now_ns)
@@ -125,8 +111,8 @@ class PropertySubject:
         return False
 
     def inject(self, mutation: Mutation, trigger: After | None) -> None:
-        """Add a mutation at its time. No moment of a property has a trigger."""
+        """Propose a mutation for its time. No moment of a property has a trigger."""
         del trigger
-        if mutation not in self._injected:  # overlapping cuts share their heal
-            self._injected.append(mutation)
-            self._run.inject(mutation)
+        if mutation not in self._proposed:  # overlapping cuts share their heal
+            self._proposed.append(mutation)
+            self._stepper.propose(mutation)

@@ -4,8 +4,7 @@ A fault at a random time rarely lands in a short-lived state, so these faults wa
 records an event. We cannot know in advance which peer that will be. The faults therefore target
 the placeholders `RECORDER`, `OTHERS` and `SAME_KIND`, which the engine resolves when they fire.
 
-The rule `SimulationMachine.after_event` asks the injector which fault kinds are available, and
-then draws its faults from `triggered`.
+The rule `SimulationMachine.after_event` draws its faults from `triggered`.
 """
 
 from collections.abc import Container, Mapping, Sequence
@@ -15,12 +14,9 @@ from hypothesis import strategies as st
 
 from simharness.search.draws._hypothesis import composite
 from simharness.search.draws.numbers import logarithmic, pick
-from simharness.search.example.fault_injector import FaultInjector
-from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.state import FaultState
 from simharness.search.faults.strategies import faults_of_kind
-from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.scenario.faults.disks import DiskCorruption, DiskCrash
 from simharness.simulator.scenario.faults.peers import (
     PeerResurrect,
@@ -29,7 +25,6 @@ from simharness.simulator.scenario.faults.peers import (
 from simharness.simulator.scenario.links import LinkRef
 from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered
-from simharness.stateful.fault_injectors.drawn_times import DrawnTimesInjector, Pace
 from simharness.support.units import NS_PER_MS
 
 # Some bugs only appear after the same fault has struck many times.
@@ -51,34 +46,6 @@ _STRIDES: Final = st.sampled_from((1, 1, 1, 10))
 _STAGGER_PERCENT: Final = st.sampled_from((0, 0, 50, 100))
 # Usually wait a little: a new leader has nothing to lose until it has done some work.
 _DELAYS_MS: Final = st.just(0) | logarithmic(10, 1_000) | logarithmic(100, 1_000)
-
-
-class AfterEventsInjector(FaultInjector):
-    """Lets the built-in rules add event-triggered faults, and no others."""
-
-    def __init__(self, run: Simulation, allowed: Faults, pace: Pace) -> None:
-        super().__init__(run)
-        # An empty tuple allows any event, whereas None turns triggered faults off.
-        self._named_events = allowed.events
-        self._pace = pace
-
-    def kinds_after_event(self) -> tuple[str, ...]:
-        """Return the kinds of fault that a rule may attach to an event right now."""
-        if self._named_events is None or not self._pace.allows_after_event:
-            return ()
-        if not self._named_events and not self._run.event_counts:
-            return ()
-        return tuple(kind for kind in self._pace.kinds if fault_class(kind).can_follow_event(self._run.fault_state))
-
-    def or_fallback(self) -> FaultInjector:
-        """Fall back to randomly timed faults if the first event takes too long to arrive.
-
-        Otherwise a system that records no events would often run without any faults.
-        """
-        deadline_ns = self._pace.last_ns // 4
-        if self._run.now_ns >= deadline_ns and not self._run.event_counts:
-            return DrawnTimesInjector(self._run, after_events=self)
-        return self
 
 
 class Events(Protocol):
