@@ -15,6 +15,8 @@ import hypothesis
 
 ADAPTER = "_hypothesis.py"
 """The modules of this name handle the internals of Hypothesis. Each attribute that they read counts, also without an underscore."""
+_CHECK = "draws/compatibility.py"
+"""It only looks for the adapter's names."""
 _USERS = (ADAPTER, "search/", "stateful/", "services/", "report/", "pytest_plugin/", "cli/")
 """The parts that may import Hypothesis or pytest."""
 _TOP_LEVEL = (*hypothesis.__all__, "strategies", "stateful")  # older versions do not list their submodules
@@ -91,7 +93,9 @@ def _used(tree: ast.AST, known: set[str], *, is_adapter: bool) -> Iterator[str]:
 def private_names(sources: Mapping[str, str]) -> set[tuple[str, str]]:
     """Return each use as (file, name). An attribute begins with a dot. `sources` has the text of each file of the package."""
     adapters = "\n".join(text for file, text in sources.items() if file.endswith(ADAPTER))
-    joined = {file: text for file, text in sources.items() if not file.endswith(ADAPTER)} | {ADAPTER: adapters}
+    joined = {file: text for file, text in sources.items() if not file.endswith((ADAPTER, _CHECK))} | {
+        ADAPTER: adapters
+    }
     trees = {file: ast.parse(text) for file, text in joined.items() if file.startswith(_USERS)}
     ours = {file: set(_defined(tree)) for file, tree in trees.items()}
     found = set()

@@ -19,8 +19,8 @@ from typing import NamedTuple
 
 from simharness.cli import formatting, progress
 from simharness.cli.default_paths import SWEEPS, default_name
+from simharness.report.replay_commands import with_hash_seed
 from simharness.search.determinism.process_comparison import Comparison
-from simharness.search.replay_commands import with_hash_seed
 from simharness.simulator.bundle.files import write_file
 from simharness.simulator.plugins import registry
 from simharness.sweep.target import RunFile, ShrinkInterrupted, SweepRow, SweepTarget

@@ -16,12 +16,12 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Self
 from _pytest._code.code import ReprEntryNative, ReprExceptionInfo, ReprFileLocation, ReprTraceback
 
 from simharness.report import artefacts
+from simharness.report.replay_commands import replay_lines
 from simharness.report.report_text import brief_report, full_report
 from simharness.report.story.failure_history import History
 from simharness.report.story.short_text import COLUMNS, cut
 from simharness.search.failure_paths import REPORT, VIEW, folder
 from simharness.search.failures import Failure
-from simharness.search.replay_commands import replay_lines
 from simharness.search.result import SavedReport
 from simharness.search.session_options import Session
 from simharness.simulator.bundle.files import write_file

@@ -2,19 +2,21 @@
 
 Between its headline and its ending, a report has up to four sections: the evidence (such as a
 traceback), the steps, the faults, and the history of what led to the failure. A plugin's `CustomReport`
-replaces the last three, and opens with its cause. If the history has sections, they replace the faults. If the steps of a
-property do not fit the screen, a list of its faults stands in for them.
+replaces the last three, and opens with its cause. If the history has sections, they replace the faults.
 
 Truncating the full report would lose the history, which shows the cause. So the brief report gives
 each section an equal share of the screen, and a section that needs less leaves the rest to the others.
-Only the evidence may take more: up to half of the screen.
+The evidence may take more: up to half of the screen. The steps are never cut, even if the report then needs a second screen.
 """
 
 from collections.abc import Sequence
 from typing import Final
 
+from simharness.report.failure_text import brief_ending, describe, evidence_lines
+from simharness.report.printed_steps import printed_steps
 from simharness.report.story.failure_history import (
     History,
+    HistoryRow,
     Section,
     fault_lines,
     history_lines,
@@ -24,11 +26,9 @@ from simharness.report.story.failure_history import (
 )
 from simharness.report.story.run_story import story_class
 from simharness.report.story.short_text import COLUMNS, clipped, cut, height, short_tracebacks, without_library_frames
-from simharness.search.example.step import CHECK, TEARDOWN
-from simharness.search.failure_text import brief_ending, describe, explanation
-from simharness.search.failures import Failure
+from simharness.search.failure_paths import scenario_path
+from simharness.search.failures import Failure, with_replayed_steps
 from simharness.search.session_options import Session
-from simharness.simulator.checks.claims import RULES_HOLD
 from simharness.support.safe_repr import without_controls
 
 ROWS: Final = 32
@@ -38,7 +38,6 @@ _MIN_SHARE: Final = 5
 _MIN_EVIDENCE_SHARE: Final = ROWS // 2
 """The error itself says most, so the other sections must not crowd it out."""
 _CAUSES: Final = "what led to it:"
-_FAULTS_IN_ORDER: Final = "faults, in order (the full report has all steps as code)"
 
 
 def full_report(
@@ -46,6 +45,7 @@ def full_report(
 ) -> str:
     """Return the report without a limit on its length. The flags are as in `describe`."""
     cause = []
+    rows: list[HistoryRow] = []
     if custom := story_class(failure.scenario).custom_report(failure, history):
         cause = custom.cause_lines()
         story = _indented(custom.detail_lines(is_brief=False))
@@ -53,34 +53,27 @@ def full_report(
         story = _remarks(history) + _faults(failure, history, is_brief=False)
         for section in (*_context_sections(history), *_examined_sections(history)):
             story += _indented(section_lines(section))
-        story += _titled(_CAUSES, history_lines(_causes(failure, history)))
-    return describe(failure, session, story, cause=cause, has_page=has_page, may_run=may_run)
+        causes = _causes(failure, history)
+        rows += causes.rows
+        story += _titled(_CAUSES, history_lines(causes))
+    return describe(failure, session, story, rows=rows, cause=cause, has_page=has_page, may_run=may_run)
 
 
 def brief_report(failure: Failure, session: Session, history: History | None, *, has_page: bool) -> str:
     """Return the report for one screen."""
+    failure = with_replayed_steps(failure)
     opening = [cut(failure.headline, 5 * COLUMNS)]
     ending = brief_ending(failure, session, has_page=has_page)
-    evidence, steps = explanation(failure, session)
     if custom := story_class(failure.scenario).custom_report(failure, history):
         details = _indented(custom.detail_lines(is_brief=True))
         room = ROWS - height(opening + details + ending)
-        tracebacks = short_tracebacks(evidence, max(room - height(custom.cause_lines(room)), _MIN_SHARE))
+        tracebacks = short_tracebacks(evidence_lines(failure), max(room - height(custom.cause_lines(room)), _MIN_SHARE))
         opening = custom.cause_lines(room - height(tracebacks)) + opening
         body = tracebacks + details
     else:
         opening += _remarks(history)
-        room = ROWS - height(opening + ending)
-        evidence = without_library_frames(evidence)
         context = _context_sections(history)
         causes = _causes(failure, history)
-        share = _largest_share([height(evidence), height(steps), height(_brief_history(causes))], room)
-        if history is not None and history.faults and not context and height(steps) > share:
-            # Clipping the steps would hide faults, which take less room as a list.
-            context = [Section(_FAULTS_IN_ORDER, history.faults)]
-            if not _calls_rules(failure):
-                steps = []
-        sections = [steps, _faults(failure, history, is_brief=True)]
         if context:  # the screen has no room to list the faults twice
             causes = causes._replace(rows=[row for row in causes.rows if row.style != "fault"])
         if examined := [section for section in _examined_sections(history) if section.rows]:
@@ -89,15 +82,10 @@ def brief_report(failure: Failure, session: Session, history: History | None, *,
             context = [section for section in context if not (section.is_sample and is_compared)]
             context += map(_sample_of, examined)
             causes = History() if history and history.sections else causes
-        body = _fit_sections(evidence, sections, context, causes, room)
+        steps = printed_steps(failure, scenario_path(failure, session))
+        faults = _faults(failure, history, is_brief=True)
+        body = _fit_sections(failure, steps, faults, context, causes, ROWS - height(opening + ending))
     return without_controls("\n".join([*opening, *body, *ending]))
-
-
-def _calls_rules(failure: Failure) -> bool:
-    """Return whether the steps include calls of the user's rules, besides faults and waits."""
-    if failure.replayed is None:
-        return failure.kind == RULES_HOLD
-    return any(step.rule not in (CHECK, TEARDOWN) for step in failure.replayed.steps)
 
 
 def _indented(lines: Sequence[str]) -> list[str]:
@@ -105,18 +93,24 @@ def _indented(lines: Sequence[str]) -> list[str]:
 
 
 def _fit_sections(
-    evidence: Sequence[str], sections: Sequence[Sequence[str]], context: Sequence[Section], history: History, room: int
+    failure: Failure, steps: list[str], faults: list[str], context: Sequence[Section], history: History, room: int
 ) -> list[str]:
-    """Clip each section to its share of `room` rows, and fill the remaining rows with the history."""
-    heights = [height(section) for section in (*sections, _brief_history(history))]
+    """Clip each section but the steps to its share of `room` rows, and fill the remaining rows with the history."""
+    heights = [height(section) for section in (steps, faults, _brief_history(history))]
     heights += [height(section_lines(section, ROWS)) for section in context]
-    lines = clipped(evidence, max(_largest_share([height(evidence), *heights], room), _MIN_EVIDENCE_SHARE))
-    share = _largest_share(heights, room - height(lines))
-    lines += [line for section in sections for line in clipped(section, share)]
+
+    def evidence_beside(shown: History) -> list[str]:
+        lines = without_library_frames(evidence_lines(failure, shown.rows))
+        return clipped(lines, max(_largest_share([height(lines), *heights], room), _MIN_EVIDENCE_SHARE))
+
+    room_left = room - height(evidence_beside(history))
+    share = _largest_share(heights, room_left)
+    lines = clipped(faults, share)
     for section in context:
         lines += _indented(section_lines(section, share))
-    history_room = max(room - height(lines), _MIN_SHARE) - 1  # the title takes one row
-    return lines + _brief_history(most_relevant(history, history_room))
+    history_room = max(room_left - min(height(steps), share) - height(lines), _MIN_SHARE) - 1  # without the title
+    history = most_relevant(history, history_room)
+    return [*evidence_beside(history), *steps, *lines, *_brief_history(history)]
 
 
 def _largest_share(heights: Sequence[int], room: int) -> int:

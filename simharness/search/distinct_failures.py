@@ -10,7 +10,7 @@ subclass in `Searchable.distinct_failures`.
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from simharness.search.failure_text import failure_error
+from simharness.report.failure_text import failure_error
 from simharness.search.failures import Failure
 from simharness.search.session_options import Session
 

@@ -261,12 +261,13 @@ def run_examples(test: Searchable, options: Options) -> Failure | None:
     )
     budget = Budget(session, options, session.stats(test.name), settings)
     session.observer.loop_began(options, session.stats(test.name))
+    failure = None
     try:
         with budget.stopping_overruns():
-            return test.loop(judge, settings, budget)
-        return None
+            failure = test.loop(judge, settings, budget)
     finally:
         # The snapshots of a shared start are still of use to the next test.
         if test.start is None:
             drop_snapshots()
         session.workers.forget()
+    return failure

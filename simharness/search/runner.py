@@ -25,13 +25,13 @@ from contextlib import nullcontext
 
 from msgspec.structs import replace
 
+from simharness.report.failure_text import failure_error
 from simharness.search import session_options
 from simharness.search.coverage.goals import EFFECT
 from simharness.search.coverage.vacuity import missed_counters, why_vacuous
 from simharness.search.determinism.final_check import FinalCheck
 from simharness.search.distinct_failures import deciding_failure, goes_on_after, is_expected
 from simharness.search.example.step import is_skip
-from simharness.search.failure_text import failure_error
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.known_failures import KnownFailures
 from simharness.search.loop import RestartError, Searchable, run_examples

@@ -91,7 +91,7 @@ def choose_settings(own: OwnSettings, options: Options) -> SearchSettings:
     examples = options.examples or usual_examples
     is_open_ended = options.seconds or (options.all_faults and not options.examples)
 
-    hypothesis_values = {
+    hypothesis_values: dict[str, Any] = {
         **values,
         "max_examples": _UNLIMITED if is_open_ended else examples,
         "derandomize": False,  # `seed` has the same effect, and a report can name it

@@ -84,7 +84,7 @@ def shrink_failure(failure: Failure, origin: Origin, session: Session, limits: L
         has_settings = bool(progress.origin.drawn_settings)
         if progress.best != best.scenario:
             # Fresh evidence costs an extra run, so only the final scenario gets it.
-            best = structs.replace(best, scenario=progress.best, evidence=(), digest="")
+            best = structs.replace(best, scenario=progress.best, cited=(), evidence=(), digest="")
             best = best.with_discovery(provenance=progress.origin.provenance(progress.best))
         observer.shrinking(best, progress.percent)
 

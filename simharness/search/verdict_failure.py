@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from simharness.search.coverage.counters import coverage_of
 from simharness.search.failures import Failure
 from simharness.search.shrink.signature import failure_label
-from simharness.simulator.bundle.event_encoding import encode_line
 from simharness.simulator.checks.claims import (
     RULES_HOLD,
     claim_of,
@@ -27,7 +26,6 @@ from simharness.simulator.checks.histories.proof import Proof, proof_of
 from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.disk.interface import interrupted_call_note
 from simharness.simulator.engine.records import CALL_INTERRUPTED, EventRecord, Record
-from simharness.simulator.hosts.external import PROGRAM_FAILED
 from simharness.simulator.plugins.external_peers import external_peers
 from simharness.simulator.plugins.hooks import Hook
 from simharness.simulator.run import in_bundle_order, numbered_events
@@ -107,7 +105,7 @@ def _worded(failure: Failure, run: FailedRun) -> Failure:
         return replace(failure, headline=proof.note + suffix, evidence=(*proof.lines(), *note))
     if error is not None:
         return replace(failure, headline=f"{failure.error_at}: peer {error.host_id} fails {when}", evidence=tuple(note))
-    return replace(failure, claim=claim_of(verdict), evidence=(*_evidence_lines(verdict, records), *note))
+    return _with_evidence(replace(failure, claim=claim_of(verdict)), verdict, records, note)
 
 
 def _earliest_fail(verdicts: Sequence[Verdict], scenario: Scenario) -> Verdict | None:
@@ -167,22 +165,16 @@ def events_of_kind(records: Sequence[Record], kind: str) -> list[EventRecord]:
     return [record for record in records if isinstance(record, EventRecord) and record.event["kind"] == kind]
 
 
-def _evidence_lines(verdict: Verdict, records: Sequence[Record]) -> list[str]:
-    """Return the note of a verdict, and the events and snapshots that it cites."""
-    events, _ = in_bundle_order(records)
+def _with_evidence(failure: Failure, verdict: Verdict, records: Sequence[Record], note: Sequence[str]) -> Failure:
+    """Add the note of a verdict, and the events and snapshots that it cites."""
+    events = numbered_events(in_bundle_order(records))
+    cited = []
     lines = [verdict.note] if verdict.note else []
     for evidence in verdict.evidence_near_failure(_MAX_EVIDENCE_LINES):
-        reference = evidence.event_or_snapshot_ref
         if evidence.event_number is not None:
-            lines.append(f"{reference}  {_quoted(events[evidence.event_number])}")
+            cited.append(events[evidence.event_number])
         elif verdict.missed_update is not None and evidence == verdict.failing:
             lines.append(f"no event has corrected this by {milliseconds(evidence.virtual_time_ns)}")
         else:  # a snapshot is a whole file
-            lines.append(f"{reference} at {milliseconds(evidence.virtual_time_ns)}")
-    return lines
-
-
-def _quoted(record: Record) -> str:
-    if isinstance(record, EventRecord) and record.event["kind"] == PROGRAM_FAILED:  # its traceback follows the evidence
-        return f"{record.host_id} {PROGRAM_FAILED} {record.event.get('signature', '')}"
-    return encode_line(record).decode().strip()  # type: ignore[arg-type]  # never a snapshot
+            lines.append(f"{evidence.event_or_snapshot_ref} at {milliseconds(evidence.virtual_time_ns)}")
+    return replace(failure, cited=tuple(cited), evidence=(*lines, *note))

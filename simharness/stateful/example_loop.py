@@ -102,11 +102,12 @@ class _Loop:
     def run(self) -> Failure | None:
         """Return the failure that ends the search, if any."""
         __tracebackhide__ = True
-        stopped_because = "of a failure or an error"
+        stopped_because = "of an error"
         try:
             for inputs in self._all_inputs():
                 failure = self._try_example(inputs)
                 if failure is not None and ends_search(failure, self._judge):
+                    stopped_because = "an example failed"
                     return failure
                 if reason := self._why_stop():
                     stopped_because = reason

@@ -26,13 +26,13 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from simharness.report.replay_commands import run_command
 from simharness.search import session_options
 from simharness.search.coverage.counters import injected_kinds
 from simharness.search.coverage.goals import Goal, GoalKind, Goals
 from simharness.search.determinism.process_comparison import Comparison, compare_processes
 from simharness.search.judge_run import ExampleResult, judge_example, label_of_run, run_example
 from simharness.search.options import Options
-from simharness.search.replay_commands import run_command
 from simharness.search.shrink.shrinker import Shrinker
 from simharness.search.shrinking import runs_differ
 from simharness.simulator.bundle.digest import event_lines

@@ -1,11 +1,11 @@
 """Faults of a machine cover the start of its program."""
 
 import pytest
-from simharness.search.example.fault_timing import FAULT_TIMING
 
 import simharness as sim
 from simharness.processes.faults.sockets import DnsFailure
 from simharness.processes.shared.program_events import PROGRAM_PRINTED, PROGRAM_STARTED
+from simharness.search.nemesis.fault_timing import FAULT_TIMING
 from simharness.search.options import Profile
 from simharness.simulator.scenario.faults.disks import DiskCrash, DiskFull, DiskSyncFailure
 from simharness.simulator.scenario.faults.peers import Restart

@@ -1,23 +1,22 @@
 """Stalls stop threads and event loops in the middle of their code."""
 
 from typing import Any
-from unittest.mock import Mock
 
 import pytest
+from hypothesis import strategies as st
 from msgspec.structs import replace
-from simharness.stateful.fault_injectors.policy import Policy
 
 import simharness as sim
+from simharness.processes.faults import timing
 from simharness.processes.faults.delays import Stall
-from simharness.processes.faults.timing import ProgramTiming
 from simharness.processes.guest.stall_points import label_of
 from simharness.processes.shared.frames import SourceLine
+from simharness.search.faults.allowed import Faults
 from simharness.simulator.plugins.registry import Kinds
 from simharness.simulator.scenario.faults.peers import Restart
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
 from simharness.stateful.seeded_examples import SeededExamples
-from tests.faults import kinds_in
 from tests.processes.running import MS, S, run, run_scenario, scenario_of
 from tests.stateful.running import explore
 
@@ -159,14 +158,8 @@ def test_faults_hit_one_program_while_it_works() -> None:
 def test_an_example_without_rules_keeps_its_stalls(monkeypatch: pytest.MonkeyPatch) -> None:
     """No rule can add a stall later, so it must come from the start."""
     classes = (sim.fault.Stall, sim.fault.PeerPause)
-    kinds = kinds_in(*classes)
-
-    def draw_policy(_draws, allowed, scenario, _tried, *, may_skip_rules):
-        always_while_working = Mock(pick=lambda chances: True)
-        timing = ProgramTiming(always_while_working, allowed, scenario, may_skip_rules=may_skip_rules)
-        return Policy(allowed, kinds, (), False, False, 2, timing)
-
-    monkeypatch.setattr(Policy, "draw", draw_policy)
+    monkeypatch.setattr(timing, "_WHILE_WORKING", (True,))
+    monkeypatch.setattr(Faults, "subsets", lambda allowed: st.just(allowed.kinds))
     examples = SeededExamples("test", machine("lost_update", "locked", faults=sim.faults(*classes)))
     for seed in range(10):
         assert any(isinstance(fault, Stall) for fault in examples.example(seed).scenario.mutations)

@@ -19,10 +19,10 @@ from hypothesis import find
 import simharness
 from simharness import meshes
 from simharness.pytest_plugin import search_options
+from simharness.report.replay_commands import look_lines, replay_lines
 from simharness.search.failure_paths import folder
 from simharness.search.failures import Failure
 from simharness.search.options import Options
-from simharness.search.replay_commands import look_lines, replay_lines
 from simharness.search.session_options import Session
 from simharness.support.process_state import ended_by_signals
 from tests.stateful.running import REPO, STREAM_PROPERTY, project, pytest_command, run_pytest

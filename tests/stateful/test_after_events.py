@@ -3,10 +3,10 @@
 from unittest.mock import Mock
 
 import pytest
-from simharness.search.example.fault_timing import FaultTiming
 
 import simharness as sim
 from simharness import SimulationMachine, after_events, fault, faults, ints, meshes
+from simharness.search.nemesis.fault_timing import FaultTiming
 from simharness.search.options import FIX
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.plugins.fault_classes import CORE_FAULTS

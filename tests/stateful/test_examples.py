@@ -3,7 +3,7 @@
 from unittest.mock import patch
 
 import pytest
-from hypothesis import find
+from hypothesis import currently_in_test_context, find
 
 from simharness import SimulationMachine, fault, faults, meshes
 from simharness.search import session_options
@@ -33,9 +33,10 @@ def examples() -> list[object]:
     found: list[object] = []
     judge = Judge.judge
 
-    def record(self, example, origin, **options) -> None:
+    def record(self, example, origin, **options):
+        assert not currently_in_test_context(), "the judge shrinks, so it must run after the example"
         found.append(example.run.scenario)
-        judge(self, example, origin, **options)
+        return judge(self, example, origin, **options)
 
     with patch.object(Judge, "judge", record):
         _, error = explore(Streams)

@@ -133,11 +133,10 @@ def test_phases_switch_shrinking_off():
 
 
 def test_a_health_check_can_be_suppressed():
-    """Those that measure time always are."""
     with pytest.raises(FailedHealthCheck, match="should return None"):
         explore(machine(push=rule()(lambda _: 1)))
-    chosen = settings_of(settings(suppress_health_check=[HealthCheck.large_base_example])(machine())).hypothesis
-    assert {HealthCheck.too_slow, HealthCheck.large_base_example} <= set(chosen.suppress_health_check)
+    suppressing = settings(suppress_health_check=[HealthCheck.return_value], max_examples=2)
+    assert explore(suppressing(machine(push=rule()(lambda _: 1))))[0].counts.examples == 2
 
 
 def test_a_profile_gives_what_the_property_does_not_set():
@@ -183,7 +182,6 @@ def test_the_order_of_the_sources_of_a_seed(own, options, in_ci, expected):
 
 
 def test_without_pytest_the_database_keeps_the_failure_of_each_property(monkeypatch):
-    """All searches run in one function of ours, so its source cannot be the key."""
     database, real = InMemoryExampleDatabase(), search.choose_settings
 
     def in_memory(*arguments):
@@ -194,6 +192,8 @@ def test_without_pytest_the_database_keeps_the_failure_of_each_property(monkeypa
     for name in ("first", "second"):
         explore(machine(0, name=name), profile=Profile(name="quick", shrinks=False), seed=None)
     assert sum(map(bool, database.data.values())) == 2
+    assert explore(machine(name="first", max_examples=2), seed=None)[1] is None
+    assert sum(map(bool, database.data.values())) == 1
 
 
 @pytest.mark.slow
@@ -226,9 +226,10 @@ def test_example_and_target_are_refused():
         (Verbosity.debug, ["example 2: 1 peers", "pushes ", "state.push(value="]),
     ],
 )
-def test_verbosity_shows_examples_and_steps(verbosity, shown):
+def test_verbosity_shows_examples_and_steps(verbosity, shown, monkeypatch):
     """Notes come with the examples."""
     lines = []
+    monkeypatch.setattr(session_options.Observer, "announce", lambda _, line: lines.append(line))
     with with_reporter(lines.append):
         explore(settings(verbosity=verbosity)(machine(max_examples=3, max_steps=8)))
     starts = ["example 2: 1 peers", "pushes ", "state.push(value="]

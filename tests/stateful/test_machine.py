@@ -6,10 +6,10 @@ import msgspec
 import pytest
 
 from simharness import SimulationMachine, fault, faults, ints, links, meshes
+from simharness.report.failure_text import describe
+from simharness.report.replay_commands import replay_lines
 from simharness.search.failure_paths import folder_name
-from simharness.search.failure_text import describe
 from simharness.search.options import CI, FIX, NIGHTLY, Options
-from simharness.search.replay_commands import replay_lines
 from simharness.search.session_options import Session
 from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.hosts.host import Halt, RecordEvent, ScheduleTimer, Send

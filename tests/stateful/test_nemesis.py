@@ -5,21 +5,24 @@ from unittest import mock
 
 import pytest
 from hypothesis import find
-from simharness.stateful.nemesis_subject import PropertySubject
 
 import simharness as sim
 from simharness.search.draws._hypothesis import seeded_draws
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import durations_up_to
 from simharness.search.faults.effects import Effects
-from simharness.search.nemesis import nemesis
-from simharness.search.nemesis.plans import Cue, Incident, Plan, Role, Step, draw_plan
+from simharness.search.nemesis.fault_timing import FaultTiming
+from simharness.search.nemesis.nemesis import Nemesis
+from simharness.search.nemesis.plans import Cue, Incident, Plan, Role, Step, Window, draw_plan
 from simharness.search.nemesis.targets import Situation, peers_in_role
 from simharness.simulator.plugins.fault_classes import ENDS
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.faults.network import Heal, Partition
 from simharness.simulator.scenario.faults.peers import PeerKill, PeerPause, Restart
+from simharness.stateful import fault_policy
+from simharness.stateful.nemesis_subject import PropertySubject
 from simharness.stateful.seeded_examples import SeededExamples
+from simharness.stateful.time_stepper import TimeStepper
 from simharness.support.errors import ArgumentError
 from tests.faults import PROPERTY_FAULTS
 from tests.stateful.test_few_peers import Sender
@@ -79,16 +82,37 @@ def incident(cue, *steps, gap_percent=1_000):
     return Incident(gap_percent, cue, 0, steps)
 
 
-def start(allowed=WithPlans.faults, name_leader=None):
+def start(allowed=WithPlans.faults):
     run = Simulation(BASE, KINDS, (), Effects(), exposed=allowed.peers)
-    return run, PropertySubject(run, allowed, 3_000 * MS, name_leader)
+    times = {"start_ns": 0, "work_ns": 3_000 * MS, "last_ns": 3_000 * MS}
+    return run, Window(allowed, allowed.kinds, run.fault_state, **times, max_steps=128, has_listed_faults=False)
 
 
-def run_plan(*incidents, start_ms=500, **options):
-    run, subject = start(**options)
-    with mock.patch.object(nemesis, "draw_plan", return_value=Plan((), start_ms, incidents)):
-        nemesis.Nemesis(run, seeded_draws(None), subject).advance(3_500 * MS)
+def run_plan(*incidents, start_ms=500, name_leader=None, accepts=lambda _fault: True, **options):
+    run, window = start(**options)
+
+    def offer_to_rule(fault):
+        if accepts(fault):
+            run.inject(fault)
+        return accepts(fault)
+
+    stepper = TimeStepper(run, offer_to_rule)
+    subject = PropertySubject(stepper, window, FaultTiming(BASE), name_leader)
+    stepper.nemesis = Nemesis(run, subject, lambda _: Plan((), start_ms, incidents))
+    stepper.advance(3_500 * MS)
     return run
+
+
+def test_a_declined_proposal_gets_no_repair():
+    plan = incident(Cue.TIME, step(Partition, Role.LEADER), step(PeerPause, Role.LEADER))
+    run = run_plan(plan, accepts=lambda fault: not isinstance(fault, Partition))
+    assert [type(fault) for fault in run.mutations] == [PeerPause]
+
+
+def test_an_accepted_proposal_gets_all_its_repairs():
+    allowed = sim.faults(sim.fault.ClockOffset, sim.fault.ClockDrift, peers=[SERVER])
+    _, *repairs = run_plan(incident(Cue.TIME, step(sim.fault.ClockOffset, Role.LEADER)), allowed=allowed).mutations
+    assert [(repair.kind, repair.is_end(BASE)) for repair in repairs] == [("clock_drift", True), ("clock_offset", True)]
 
 
 def test_overlapping_steps_hit_the_guessed_leader_and_spare_the_clients():
@@ -184,8 +208,8 @@ def test_no_role_has_a_peer_that_faults_must_spare(role):
 
 @pytest.mark.slow
 def test_plans_have_few_kinds_and_reach_them_all():
-    _, subject = start(sim.faults(*PROPERTY_FAULTS.values()))
-    plans = [draw_plan(seeded_draws(str(seed)), subject.window) for seed in range(300)]
+    _, window = start(sim.faults(*PROPERTY_FAULTS.values()))
+    plans = [draw_plan(seeded_draws(str(seed)), window) for seed in range(300)]
     kinds = [{step.kind for incident in plan.incidents for step in incident.steps} for plan in plans]
     assert max(map(len, kinds)) == 3
     delays = [[step.delay_ms for step in incident.steps] for plan in plans for incident in plan.incidents]
@@ -231,16 +255,15 @@ def test_a_held_message_belongs_to_its_fault():
 def count_plans(**attributes):
     """Return how many of 16 examples get a plan."""
     examples = SeededExamples("plans", type("Changed", (WithPlans,), attributes))
-    with mock.patch.object(nemesis, "draw_plan", wraps=draw_plan) as counted:
+    with mock.patch.object(fault_policy, "draw_plan", wraps=draw_plan) as counted:
         for seed in range(16):
             examples.example(seed)
     return counted.call_count
 
 
 @pytest.mark.slow
-def test_many_examples_get_a_plan_unless_the_property_limits_its_faults():
+def test_many_examples_get_a_plan_unless_the_property_chooses_its_timing():
     assert count_plans() >= 4
-    assert count_plans(may=lambda _self, _kind: False) == 0
     assert count_plans(faults=sim.faults(sim.fault.Restart, events=None)) == 0
     assert count_plans(faults=sim.faults(sim.fault.Restart, sim.after_events("Operation"))) == 0
     assert count_plans(faults=sim.faults(sim.fault.Restart, sim.after_events("Operation"), leader=lambda _: "a")) >= 4
@@ -251,7 +274,6 @@ def test_many_examples_get_a_plan_unless_the_property_limits_its_faults():
     [
         ({"faults": sim.faults(leader=lambda _: "z")}, "returned 'z'; return None or one of a, b, c, d, e"),
         ({"faults": sim.faults(leader=lambda: "a")}, "raised TypeError.* It gets the machine"),
-        ({"faults": sim.faults(leader=lambda _: "a"), "may": lambda _self, _kind: True}, "has no effect"),
     ],
 )
 def test_a_mistake_in_the_function_for_the_leader(attributes, message):

@@ -1,40 +1,33 @@
 """Put a failure into words.
 
-A report has four parts: the headline, the explanation (claim, evidence and steps), the history, and an
+A report has five parts: the headline, the evidence, the steps of a property, the history, and an
 ending of labelled lines such as `replay:`. It comes in two lengths:
 
 - `describe` returns the full report, for the exception, `pytest -v` and `report.md`.
-- `report/report_text.py` fits the short report on one screen, from `explanation` and `brief_ending`.
+- `report_text.py` builds the short report for one screen, from `evidence_lines` and `brief_ending`.
 
 To add a labelled line, edit `_full_ending`, and also `brief_ending` if the short report needs the line.
 """
 
 import shlex
 from collections.abc import Sequence
-from textwrap import shorten
 from typing import Final
 
-from simharness.search.example.example_code import example_code
-from simharness.search.example.step import Replayed
+from simharness.report.printed_steps import printed_steps
+from simharness.report.replay_commands import best_replay_line, look_lines, replay_lines
+from simharness.report.story.failure_history import History, HistoryRow, history_lines
+from simharness.report.story.record_text import describe_event
 from simharness.search.failure_paths import REPORT, folder, scenario_path
-from simharness.search.failures import SHARED_STATE, Failure, PropertyFailedError, failed_class, replayed_steps
-from simharness.search.replay_commands import best_replay_line, look_lines, replay_lines
+from simharness.search.failures import Failure, PropertyFailedError, failed_class, with_replayed_steps
 from simharness.search.session_options import Session
 from simharness.simulator.checks.claims import (
     milliseconds,
 )
-from simharness.simulator.hosts.kind import PeerFacts
-from simharness.simulator.plugins.registry import KINDS
-from simharness.simulator.scenario.mutations import as_table
-from simharness.simulator.scenario.scenario import PeerDecl, Scenario, mutation_counts
-from simharness.simulator.scenario_files.kind_config import resolve_config
+from simharness.simulator.scenario.checks import Event
+from simharness.simulator.scenario.scenario import Scenario, mutation_counts
 from simharness.support.safe_repr import file_and_line, responsible_frame, without_controls
 
 _MAX_ERROR_LINES: Final = 16
-_MAX_STEPS: Final = 30
-_MAX_PEER_GROUPS: Final = 4
-_MAX_COMMENT_LENGTH: Final = 150
-_SHOWN_LINK_SETTINGS: Final = ("latency_ns", "jitter_stddev_ns", "loss_prob_ppm", "reorder_prob_ppm")
 
 _CAN_SHRINK_MORE: Final = "note:     shrinking stopped early. To continue: simharness shrink {}"
 _SHRINK_SECONDS: Final = (
@@ -57,6 +50,7 @@ def describe(
     session: Session,
     history: Sequence[str] = (),
     *,
+    rows: Sequence[HistoryRow] = (),
     cause: Sequence[str] = (),
     has_page: bool = True,
     may_run: bool = True,
@@ -67,13 +61,15 @@ def describe(
         failure: The failure to report.
         session: Supplies the paths and options in the commands.
         history: The lines about the faults and about what led to the failure.
+        rows: The rows that those lines show.
         cause: The lines that name and prove the cause of a failed trial. They come first.
         has_page: Whether the failure's folder has a run page.
         may_run: Whether the steps may run again if the failure has not kept them.
     """
-    evidence, steps = explanation(failure, session, may_run=may_run)
-    lines = [*cause, failure.headline, *evidence]
-    if steps:
+    if may_run:
+        failure = with_replayed_steps(failure)
+    lines = [*cause, failure.headline, *evidence_lines(failure, rows)]
+    if steps := printed_steps(failure, scenario_path(failure, session)):
         lines += ["", *steps, ""]
     if history:
         lines += [*history, ""]
@@ -147,24 +143,14 @@ def _how_to_shrink_more(file: str, session: Session) -> list[str]:
     return lines
 
 
-def explanation(failure: Failure, session: Session, *, may_run: bool = True) -> tuple[list[str], list[str]]:
-    """Return two blocks of lines: the claim with its evidence, and the steps as Python. `may_run` is as in `describe`."""
-    replayed = replayed_steps(failure) if may_run else failure.replayed
-
-    evidence = []
-    if failure.claim:
-        evidence.append(f"claim: {failure.claim}")
-    if replayed is not None and replayed.error is not None:
-        evidence += _error_lines(replayed.error.error)
-    evidence += failure.evidence
-
-    steps = []
-    if failure.discovery.machine and failure.kind != SHARED_STATE and failure.scenario.test is None:
-        steps = _steps_as_python(failure, replayed, scenario_path(failure, session))
-    return _indented(evidence), _indented(steps)
-
-
-def _indented(lines: Sequence[str]) -> list[str]:
+def evidence_lines(failure: Failure, rows: Sequence[HistoryRow] = ()) -> list[str]:
+    """Return the claim and its evidence, without the cited events that the report shows among these `rows`."""
+    lines = [f"claim: {failure.claim}"] if failure.claim else []
+    if failure.replayed is not None and failure.replayed.error is not None:
+        lines += _error_lines(failure.replayed.error.error)
+    shown = {(row.at_ns, row.text) for row in rows}
+    lines += _event_lines([event for event in failure.cited if (event.at_ns, describe_event(event)) not in shown])
+    lines += [line for line in failure.evidence if all(line != row.text for row in rows)]
     return [f"  {line}" for line in lines]
 
 
@@ -178,45 +164,6 @@ def _error_lines(error: BaseException) -> list[str]:
     return lines
 
 
-def _steps_as_python(failure: Failure, replayed: Replayed | None, file: str) -> list[str]:
-    """Return code that repeats a failure. Comments name what the example has drawn for its peers and links."""
-    scenario = failure.scenario
-    steps = example_code(scenario, replayed)
-    if len(steps) > _MAX_STEPS:
-        half = _MAX_STEPS // 2
-        gap = f"...  # {len(steps) - 2 * half} more steps; the scenario file has them all"
-        steps = [*steps[:half], gap, *steps[-half:]]
-    comments = [*_peer_comments(scenario), _link_comment(scenario)]
-    return [
-        *(f"# {shorten(comment, _MAX_COMMENT_LENGTH)}" for comment in comments),
-        f"state = {failure.discovery.machine}.from_file({file!r})",
-        *steps,
-    ]
-
-
-def _peer_comments(scenario: Scenario) -> list[str]:
-    """Return a line for each group of peers with the same kind and settings."""
-    ids_by_description: dict[str, list[str]] = {}
-    for peer in scenario.peers:
-        # Shorten first, so that peers share a line if they differ only in settings that are cut off.
-        description = shorten(f"{peer.kind} {_config_text(scenario, peer)}", _MAX_COMMENT_LENGTH)
-        ids_by_description.setdefault(description, []).append(peer.id)
-    comments = [f"{', '.join(ids)}: {description}" for description, ids in ids_by_description.items()]
-    return comments[:_MAX_PEER_GROUPS]
-
-
-def _link_comment(scenario: Scenario) -> str:
-    settings = as_table(scenario.default_link)
-    shown = [f"{name}={value}" for name, value in settings.items() if value and name in _SHOWN_LINK_SETTINGS]
-    return f"links: {', '.join(shown)}"
-
-
-def _config_text(scenario: Scenario, peer: PeerDecl) -> str:
-    """Return the settings of a peer that are not the defaults of its kind."""
-    kind = KINDS.get(peer.kind)
-    ids = tuple([other.id for other in scenario.peers])
-    facts = PeerFacts(
-        id=peer.id, initial_state=peer.initial_state, tick_period_ns=scenario.tick_period_ns(peer), peer_ids=ids
-    )
-    defaults = {} if kind is None or not peer.kind_config else resolve_config(kind, {}, facts).config
-    return ", ".join(f"{name}={value!r}" for name, value in peer.kind_config.items() if defaults.get(name) != value)
+def _event_lines(events: Sequence[Event]) -> list[str]:
+    rows = [HistoryRow(event.at_ns, event.number, event.host or "network", describe_event(event)) for event in events]
+    return history_lines(History(rows))
