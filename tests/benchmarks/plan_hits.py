@@ -10,10 +10,9 @@ from collections.abc import Sequence
 from typing import Any, Final
 from unittest import mock
 
-from simharness.stateful.fault_injectors.policy import Policy
-
 import simharness as sim
 from simharness.simulator.scenario.assertions import worst_outcome
+from simharness.stateful.fault_policy import FaultPolicy
 from simharness.stateful.machine import property_named
 from simharness.stateful.seeded_examples import SeededExamples
 from simharness.systems.raft.checks import one_leader_per_term, same_commands_applied
@@ -21,12 +20,13 @@ from simharness.systems.raft.planted_bugs import BUGS
 from simharness.systems.raft.strategies import LINK, clusters
 
 _NEEDS_NO_FAULT: Final = "election_timer_not_reset"
-_DRAW_POLICY: Final = Policy.draw
 
 
-def _policy_with_plan(*arguments: Any, **options: Any) -> Policy:
-    policy = _DRAW_POLICY(*arguments, **options)
-    return policy._replace(has_plan=True, kinds=policy.allowed.kinds)
+class _AlwaysWithPlan(FaultPolicy):
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.has_plan = True
+        self.kinds = self._allowed.kinds
 
 
 def count_hits(bugs: Sequence[str], example_count: int) -> int:
@@ -39,7 +39,7 @@ def count_hits(bugs: Sequence[str], example_count: int) -> int:
     }
     examples = SeededExamples("plans", type("RaftWithPlans", (property_named("raft_under_faults"),), attributes))
     hits = 0
-    with mock.patch.object(Policy, "draw", _policy_with_plan):
+    with mock.patch("simharness.stateful.machine_example.FaultPolicy", _AlwaysWithPlan):
         for seed in range(example_count):
             example = examples.example(seed).ran
             assert example is not None

@@ -135,7 +135,7 @@ def test_the_text_of_a_failure_is_enough_to_replay_it(found):
     assert f"scenario: .simharness/failures/{folder_name(failure)}/scenario.toml" in text
     assert f"replay:   simharness run .simharness/failures/{folder_name(failure)}/scenario.toml" in text
     assert "scenario.toml  # once stream is a host kind of a packaged system in simharness.systems" in text
-    assert "state.inject(sim.fault.LossBurst(" in text
+    assert "state.loss_burst(fault=sim.fault.LossBurst(" in text
     discovery = msgspec.structs.replace(failure.discovery, options=session.options)
     named = msgspec.structs.replace(failure, test_id="properties/test_x.py::TestNoGap::runTest", discovery=discovery)
     assert replay_lines(named, session)[1] == (

@@ -1,0 +1,112 @@
+"""A fault reaches a property in two ways only: a rule injects it, or the drawn scenario contains it."""
+
+import importlib
+import sys
+
+import pytest
+from hypothesis.stateful import initialize, rule
+
+import simharness as sim
+from simharness.search.example.simulation import Simulation
+from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.scenario import faults_of
+from simharness.simulator.scenario.triggers import mutation_of
+from simharness.stateful.seeded_examples import SeededExamples
+from tests.stateful.running import REPO
+from tests.stateful.test_nemesis import MS, WithPlans
+
+
+def bundled_machines():
+    """Return the properties that `pytest properties/` runs, including those in a library's suite."""
+    machines = []
+    for file in sorted(REPO.glob("properties/*/test_*.py")):
+        module = importlib.import_module(".".join(file.relative_to(REPO).with_suffix("").parts))
+        classes = [value for name, value in vars(module).items() if isinstance(value, type) and name[0] != "_"]
+        classes += [member for cls in classes for member in vars(cls).values() if isinstance(member, type)]
+        machines += [cls for cls in classes if issubclass(cls, sim.SimulationMachine) and hasattr(cls, "scenarios")]
+    return list(dict.fromkeys(machines))
+
+
+@pytest.fixture
+def injected(monkeypatch):
+    """Return a list of the faults that rules inject, each with whether the nemesis has proposed it."""
+    found = []
+
+    def spy_on(owner, name):
+        original = getattr(owner, name)
+
+        def spy(self, *faults, **options):
+            caller = sys._getframe(1)
+            machine = caller.f_locals.get("self")
+            rules = [item.function.__name__ for item in getattr(machine, "rules", ())]
+            # The rules of all built-in faults share one function.
+            if caller.f_code.co_name in rules or caller.f_code.co_qualname == "_fault_rule.<locals>.inject":
+                found.extend((fault, fault is machine._proposal) for fault in faults)
+            return original(self, *faults, **options)
+
+        monkeypatch.setattr(owner, name, spy)
+
+    spy_on(sim.SimulationMachine, "inject")
+    spy_on(Simulation, "inject_after")
+    return found
+
+
+def faults_from_elsewhere(machine, seed, injected):
+    injected.clear()
+    drawn = SeededExamples(machine.name, machine).example(seed)
+    known = [mutation_of(fault) for fault in (*faults_of(drawn.origin().base), *[fault for fault, _ in injected])]
+    mutations = [mutation_of(fault) for fault in faults_of(drawn.scenario)]
+    faults = [item for item in mutations if not (item.is_end(drawn.scenario) or isinstance(item, GiveCommand))]
+    return [fault for fault in faults if fault not in known]
+
+
+@pytest.mark.slow
+def test_each_fault_of_a_bundled_machine_comes_from_a_rule_or_its_scenario(injected):
+    pytest.importorskip("numpy")
+    machines = bundled_machines()
+    assert len(machines) >= 55
+    by_proposal = set()
+    for machine in machines:
+        for seed in range(2 if machine.faults.kinds else 1):
+            assert faults_from_elsewhere(machine, seed, injected) == [], machine.name
+            by_proposal |= {is_proposed for _, is_proposed in injected}
+    assert by_proposal == {False, True}
+
+
+def test_a_fault_that_bypasses_the_rules_is_seen(injected):
+    class Bypasses(WithPlans):
+        def _offer_to_rule(self, fault):
+            self.run.inject(fault)
+            return True
+
+    assert any(faults_from_elsewhere(Bypasses, seed, injected) for seed in range(8))
+
+
+def proposals(machine, injected):
+    examples = SeededExamples(machine.name, machine)
+    for seed in range(8):
+        examples.example(seed)
+    return [fault for fault, is_proposed in injected if is_proposed]
+
+
+def test_the_users_may_limits_the_nemesis(injected):
+    class LatePauses(WithPlans):
+        @initialize()
+        def choose_calm_start(self):
+            self.advance(300)  # the nemesis may propose a fault meanwhile
+            self.calm_ns = 500 * MS
+
+        def may(self, fault_class):
+            return self.now_ns >= self.calm_ns and fault_class is sim.fault.PeerPause and super().may(fault_class)
+
+    accepted = proposals(LatePauses, injected)
+    assert {(fault.kind, fault.at_ns >= 500 * MS) for fault in accepted} == {("peer_pause", True)}
+
+
+def test_a_replaced_rule_takes_no_proposals(injected):
+    class OwnRestarts(WithPlans):
+        @rule()
+        def restart(self):
+            pass
+
+    assert {fault.kind for fault in proposals(OwnRestarts, injected)} == {"partition", "peer_pause"}
