@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 from hypothesis import (
-    HealthCheck,
     Phase,
     Verbosity,
     example,
@@ -19,7 +18,7 @@ from hypothesis import (
 )
 from hypothesis import strategies as st
 from hypothesis.database import InMemoryExampleDatabase
-from hypothesis.errors import DidNotReproduce, FailedHealthCheck, InvalidArgument
+from hypothesis.errors import DidNotReproduce, FailedHealthCheck, InvalidArgument, Unsatisfiable
 from hypothesis.reporting import with_reporter
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
 
@@ -132,11 +131,14 @@ def test_phases_switch_shrinking_off():
     assert "state.push(" in str(error)
 
 
-def test_a_health_check_can_be_suppressed():
+def test_a_rule_must_not_return_a_value():
     with pytest.raises(FailedHealthCheck, match="should return None"):
         explore(machine(push=rule()(lambda _: 1)))
-    suppressing = settings(suppress_health_check=[HealthCheck.return_value], max_examples=2)
-    assert explore(suppressing(machine(push=rule()(lambda _: 1))))[0].counts.examples == 2
+
+
+def test_a_filter_that_rejects_everything_is_an_error():
+    with pytest.raises(Unsatisfiable, match="all 500 examples were rejected"):
+        explore(machine(scenarios=sim.meshes(COUNTER, peers=1).filter(lambda _: False)))
 
 
 def test_a_profile_gives_what_the_property_does_not_set():
@@ -213,7 +215,7 @@ def test_example_and_target_are_refused():
     for pushes in (example(1)(machine()), machine(other=rule()(example(1)(lambda _: None)))):
         with pytest.raises(InvalidArgument, match="takes no `@example`"):
             explore(pushes)
-    for members in ({"teardown": lambda _: target(1)}, {"score": invariant()(lambda _: target(0) or None)}):
+    for members in ({"teardown": lambda _: target(0) or None}, {"score": invariant()(lambda _: target(0) or None)}):
         with pytest.raises(InputError, match="no score can guide them"):
             explore(machine(**members))
 

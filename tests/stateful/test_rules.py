@@ -66,7 +66,7 @@ def verdict_of_file(error):
 
 def run_report(error, tmp_path, **names):
     """Run the code of a report."""
-    lines = [line.strip() for line in str(error).partition("\n  state = ")[2].partition("\n\n")[0].splitlines()]
+    lines = [line.strip() for line in str(error).partition("\nstate = ")[2].partition("\n\n")[0].splitlines()]
     tmp_path.joinpath("s.toml").write_text(error.failure.toml())
     first = f"state = {lines[0].partition('(')[0]}({str(tmp_path / 's.toml')!r})"
     exec("\n".join([first, *lines[1:]]), {"sim": sim, **names})  # noqa: S102
@@ -172,7 +172,7 @@ def test_the_workload_shrinks_to_one_command(tmp_path):
     _, error = explore(Pushes)
     scenario = error.failure.scenario
     assert (scenario.mutations, len(scenario.peers)) == ((GiveCommand(at_ns=0, peer="a", call="push", argument=90),), 1)
-    assert "\n  state.push(peer='a', value=90)\n" in str(error)
+    assert "\nstate.push(peer='a', value=90)\n" in str(error)
     assert "[[peers]]" not in str(error)
     assert verdict_of_file(error).kind == "event_count"
     with pytest.raises(AssertionError, match="event_count"):
@@ -192,7 +192,7 @@ def test_a_broken_invariant_is_a_failure_like_any_other():
     stats, error = explore(Watched)
     assert str(error).startswith("items_are_small fails at ")
     assert [command.argument for command in commands(error.failure.scenario)] == [90]
-    assert "\n  # now the invariant items_are_small fails\n" in str(error)
+    assert "\n# now the invariant items_are_small fails\n" in str(error)
     assert (stats.counts.outcomes["Fail"], verdict_of_file(error).outcome) == (1, "Fail")
 
 
