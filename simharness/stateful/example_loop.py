@@ -150,9 +150,6 @@ class _Loop:
         if outcome is None:
             self._statistics.append(draws.statistics("invalid", ()))
             return None
-        if draws.has_target:
-            rule = "the examples of a property are independent, so no score can guide them. Remove the call, or use `event`"
-            raise ArgumentError("hypothesis.target", rule)
 
         judge = self._judge
         if self._settings.print_blob:
@@ -183,6 +180,10 @@ class _Loop:
             if self._result.failures and is_skip(error):
                 return None  # skipping the test now would hide the earlier failure
             raise
+        finally:
+            if draws.has_target:  # this replaces the error of a second call
+                rule = "the examples of a property are independent, so no score can guide them. Remove the call, or use `event`"
+                raise ArgumentError("hypothesis.target", rule) from None
         if outcome is None:
             self._judge.abandon()
         return outcome

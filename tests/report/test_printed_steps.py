@@ -91,6 +91,8 @@ def test_the_steps_can_be_pasted(tmp_path, shrink_seconds):
 
 @pytest.mark.parametrize("verbosity", ["-q", "-v"])
 def test_a_cited_event_appears_once_and_in_words(tmp_path, verbosity):
-    output = run_pytest(project(tmp_path, test_stream=STREAM_PROPERTY), verbosity, "--hypothesis-seed=0").stdout
+    output = run_pytest(
+        project(tmp_path, test_stream=STREAM_PROPERTY), verbosity, "--hypothesis-seed=0", "--sim-jobs=1"
+    ).stdout
     assert len(re.findall(r"^ +[\d.]+ s +\w+: +Gap ", output, re.MULTILINE)) == 1
     assert '"kind"' not in output

@@ -91,6 +91,8 @@ def proposals(machine, injected):
 
 def test_the_users_may_limits_the_nemesis(injected):
     class LatePauses(WithPlans):
+        faults = sim.faults(sim.fault.PeerPause, sim.fault.LossBurst, duration_ms=sim.ints(10, 50))
+
         @initialize()
         def choose_calm_start(self):
             self.advance(300)  # the nemesis may propose a fault meanwhile

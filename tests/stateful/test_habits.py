@@ -215,7 +215,7 @@ def test_example_and_target_are_refused():
     for pushes in (example(1)(machine()), machine(other=rule()(example(1)(lambda _: None)))):
         with pytest.raises(InvalidArgument, match="takes no `@example`"):
             explore(pushes)
-    for members in ({"teardown": lambda _: target(0) or None}, {"score": invariant()(lambda _: target(0) or None)}):
+    for members in ({"teardown": lambda _: target(1)}, {"score": invariant()(lambda _: target(0) or None)}):
         with pytest.raises(InputError, match="no score can guide them"):
             explore(machine(**members))
 
