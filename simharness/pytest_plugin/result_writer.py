@@ -14,11 +14,11 @@ import pytest
 
 from simharness.pytest_plugin.reports import SMALLER_FILE, Report, Reports, as_longrepr, format_reports
 from simharness.report import artefacts
+from simharness.report.record_builder import record_of
 from simharness.search import session_options
 from simharness.search.distinct_failures import is_expected
 from simharness.search.failure_paths import folder
 from simharness.search.failures import Failure, PropertyFailedError
-from simharness.search.record_builder import record_of
 from simharness.search.result import SearchResult
 from simharness.search.result_record import ResultRecord
 from simharness.search.session_options import Session

@@ -8,7 +8,7 @@ import pytest
 
 import simharness as sim
 from simharness.cli.sweep_summary import Summary, _print_coverage
-from simharness.pytest_plugin.summary import details, totals, warnings
+from simharness.report.summary import details, totals, warnings
 from simharness.search.coverage.goals import Goal, GoalKind
 from simharness.search.coverage.ignored import IGNORED
 from simharness.search.determinism.process_comparison import Comparison

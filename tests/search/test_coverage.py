@@ -5,7 +5,7 @@ import pytest
 from hypothesis import find
 
 from simharness import SimulationMachine, faults, ints, links, meshes
-from simharness.pytest_plugin.summary import (
+from simharness.report.summary import (
     table,
 )
 from simharness.search.coverage.counters import check_counter, count, fixed_counters, needs_observer

@@ -3,7 +3,7 @@
 import pytest
 
 import simharness as sim
-from simharness.pytest_plugin.summary import details
+from simharness.report.summary import details
 from simharness.search.coverage.hits import Hits
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.faults.effects import Effects, LeaderChange

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from simharness.pytest_plugin.summary import totals
+from simharness.report.summary import totals
 from simharness.search.options import Options
 from simharness.search.result import SearchResult
 from simharness.services.consistency.planner import ServicePlanner

@@ -7,10 +7,10 @@ from importlib.metadata import entry_points
 from pathlib import Path
 
 import simharness as sim
+from simharness.report.record_builder import record_of
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
 from simharness.search.options import DEV, Options
-from simharness.search.record_builder import record_of
 from simharness.search.result import SearchResult
 from simharness.search.result_record import ResultRecord
 from simharness.search.settings import SearchSettings, choose_settings
