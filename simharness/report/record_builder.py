@@ -1,24 +1,34 @@
-"""Convert a `SearchResult` into a `ResultRecord`, with the warnings that limit its verdict."""
+"""Convert a `SearchResult` into a `ResultRecord`, with the warnings that limit its verdict, and write records as JSON.
 
-from collections.abc import Iterator
+pytest and sweeps both use this module, so a new warning belongs here.
+"""
+
+import json
+from collections.abc import Iterator, Sequence
+from operator import attrgetter
+from pathlib import Path
 from typing import Final
 
-from simharness.search.coverage.counters import DECIDED, INCONCLUSIVE
-from simharness.search.coverage.ignored import ignored_counts
+import msgspec
+
+from simharness.report.coverage_text import not_hit
+from simharness.search.coverage.counters import DECIDED, IGNORED, INCONCLUSIVE
 from simharness.search.coverage.vacuity import missed_counters, missed_program_goals, why_inconclusive
 from simharness.search.distinct_failures import is_expected
 from simharness.search.failure_paths import folder
 from simharness.search.failures import Failure
-from simharness.search.result import SearchResult
-from simharness.search.result_record import FailureRecord, ResultRecord, SearchVerdict
+from simharness.search.result import FailureRecord, ResultRecord, SearchResult, SearchVerdict
 from simharness.search.session_options import Session
+from simharness.simulator.bundle.files import write_file
 from simharness.simulator.checks.typo_hint import remark
 from simharness.simulator.engine.records import ENGINE_EVENTS
 from simharness.simulator.plugins.fault_classes import ENDS, is_fault_kind
 from simharness.simulator.plugins.overrides import option_warnings
 from simharness.simulator.plugins.registry import KINDS
+from simharness.support.errors import InputError
 from simharness.support.safe_repr import printable
 
+_FORMAT_VERSION: Final = 1
 _MAX_INCONCLUSIVE_PERCENT: Final = 10
 """A higher share of Inconclusive verdicts gets a warning."""
 _EVENT_PREFIX: Final = "event:"
@@ -41,10 +51,10 @@ def record_of(result: SearchResult, session: Session) -> ResultRecord:
         failing_examples=result.counts.failing_examples,
         second_runs=result.determinism.second_runs,
         virtual_ns=result.counts.virtual_ns,
-        failures=[_failure_record(failure, session) for failure in result.ranked_failures()],
+        failures=[_failure_record(failure, session) for failure in result.ranked_failures()] + result.plain_failures,
         untested=result.untested,
-        not_tried=result.not_hit(list(result.exposed_peers)),
-        ignored=ignored_counts(result.counters),
+        not_tried=list(not_hit(result, result.exposed_peers)),
+        ignored=_counters_with_prefix(result, IGNORED),
         warnings=_warnings(result),
         faults=_fault_counts(result, possible_faults),
         hits=result.hits,
@@ -52,6 +62,24 @@ def record_of(result: SearchResult, session: Session) -> ResultRecord:
     )
     result.complete_record(record)
     return record
+
+
+def write_records(path: Path, records: Sequence[ResultRecord], exit_status: int | None) -> None:
+    """Write the file of `--sim-json`. Write it at the start too, so that a killed session leaves no earlier Pass.
+
+    Raises:
+        InputError: If it cannot be written.
+    """
+    if path.suffix != ".json":  # `--sim-json test_bank.py` must not overwrite the test
+        raise InputError(
+            file=str(path), field="--sim-json", rule="does not end in .json. Write --sim-json=results.json"
+        )
+    searches = msgspec.to_builtins(sorted(records, key=attrgetter("test")))
+    for search in searches:
+        del search["list_summary"]
+    # Messages from the code under test may contain lone surrogates, which msgspec cannot encode.
+    text = json.dumps({"format": _FORMAT_VERSION, "exit_status": exit_status, "searches": searches}, indent=2)
+    write_file(path, f"{text}\n".encode())
 
 
 def _failure_record(failure: Failure, session: Session) -> FailureRecord:
@@ -68,13 +96,13 @@ def _warnings(result: SearchResult) -> list[str]:
     scenarios = [failure.scenario for failure in result.failures.values()]
     if result.determinism.largest_scenario is not None:
         scenarios.insert(0, result.determinism.largest_scenario)
-    warnings = list(dict.fromkeys(line for scenario in scenarios for line in option_warnings(scenario)))
+    warnings = [line for scenario in scenarios for line in option_warnings(scenario)]
     if result.verdict is SearchVerdict.PASS:
         warnings += _weak_pass_warnings(result)
     warnings += _misspelt_events(result)
     if result.determinism.why_not_compared:
         warnings.append(result.determinism.why_not_compared)
-    return warnings + result.notes
+    return list(dict.fromkeys(warnings + result.notes))
 
 
 def _fault_counts(result: SearchResult, possible_faults: list[str]) -> dict[str, int]:
@@ -85,8 +113,9 @@ def _fault_counts(result: SearchResult, possible_faults: list[str]) -> dict[str,
     return {kind: result.counters[kind] for kind in sorted({*possible_faults, *effective})}
 
 
-def _recorded_event_kinds(result: SearchResult) -> list[str]:
-    return [name.removeprefix(_EVENT_PREFIX) for name in result.counters if name.startswith(_EVENT_PREFIX)]
+def _counters_with_prefix(result: SearchResult, prefix: str) -> dict[str, int]:
+    """Return the counters whose names have a prefix, without it."""
+    return {name.removeprefix(prefix): count for name, count in result.counters.items() if name.startswith(prefix)}
 
 
 def _event_counts(result: SearchResult) -> dict[str, int]:
@@ -98,17 +127,17 @@ def _event_counts(result: SearchResult) -> dict[str, int]:
         # A kind with `records_other_events` declares only the harness's events, such as `ProgramFailed`.
         if kind is not None and not kind.records_other_events:
             declared += kind.event_kinds or ()
-    recorded = [name for name in _recorded_event_kinds(result) if name not in ENGINE_EVENTS]
+    recorded = [name for name in _counters_with_prefix(result, _EVENT_PREFIX) if name not in ENGINE_EVENTS]
     return {name: result.counters[_EVENT_PREFIX + name] for name in sorted({*declared, *recorded})}
 
 
 def _weak_pass_warnings(result: SearchResult) -> Iterator[str]:
     """Yield the reasons why a Pass says less than the test suggests."""
     counters = result.counters
-    yield from missed_counters(result.requires, counters, result.injected)
+    required = [name for name in result.requires if name not in result.possible_faults]  # `not_tried` has the others
+    yield from missed_counters(required, counters, result.injected)
     yield from missed_program_goals(result.goals)
-    for kind in sorted(name.removeprefix(INCONCLUSIVE) for name in counters if name.startswith(INCONCLUSIVE)):
-        undecided = counters[INCONCLUSIVE + kind]
+    for kind, undecided in sorted(_counters_with_prefix(result, INCONCLUSIVE).items()):
         total = undecided + counters[DECIDED + kind]
         if undecided * 100 > total * _MAX_INCONCLUSIVE_PERCENT:
             reasons = why_inconclusive(result.goals, kind)
@@ -120,7 +149,7 @@ def _weak_pass_warnings(result: SearchResult) -> Iterator[str]:
 
 def _misspelt_events(result: SearchResult) -> list[str]:
     """Warn about each event kind that an assertion limits although no host declares or records it."""
-    occurred = _recorded_event_kinds(result)
+    occurred = _counters_with_prefix(result, _EVENT_PREFIX)
     return [
         remark(name, (*known, *occurred), complete=complete)
         for name, (known, complete) in sorted(result.bounded.items())

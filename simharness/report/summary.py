@@ -1,30 +1,25 @@
 """Formats the summary that pytest prints at the end of a session.
 
 The input is one `ResultRecord` per search (all the examples run for one test), and
-`session_hooks.py` prints the output. Anything that limits the meaning of a Pass, such as untried
-faults, is shown by default. Statistics and the table need `-v`.
+`pytest_plugin/session_hooks.py` prints the output. By default it has only what limits the meaning of a Pass,
+such as untried faults. Hit counts, statistics and the table need `-v`.
 
 A record with `existing_test` belongs to an ordinary test that an extension has run in the simulator. There may be
 thousands, so the extension sums them up. "Known" examples replay the failures of earlier sessions.
 """
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from rich import box
-from rich.console import Console
-from rich.table import Table
-from rich.text import Text
-
+from simharness.report.coverage_text import hit_table, limit_lines, statistics
 from simharness.search.options import RESUME_OPTION, Options
-from simharness.search.result_record import ResultRecord, SearchVerdict
-from simharness.support.safe_repr import counted, without_controls
+from simharness.search.result import ResultRecord, SearchVerdict
+from simharness.support.safe_repr import counted
 from simharness.support.units import NS_PER_S
 
-_MIN_WIDTH: Final = 100
-_WIDTH_BESIDE_NAME: Final = 84
-"""The width of the other columns. In a narrower table, rich cuts off the ends of words."""
+_MAX_GAP_LINES: Final = 2
+"""If more searches have nothing to report but untried faults, they share one line."""
 
 
 def totals(records: Sequence[ResultRecord], options: Options) -> list[str]:
@@ -52,12 +47,19 @@ def totals(records: Sequence[ResultRecord], options: Options) -> list[str]:
 
 def details(records: Sequence[ResultRecord], options: Options, *, is_verbose: bool) -> Iterator[str]:
     """Yield a paragraph for each search that has more to report than its verdict."""
-    for record in records:
-        # The coverage of a search means little if its first failure cut it short.
-        if not is_verbose and (record.existing_test or _stopped_at_failure(record, options)):
-            continue
-        if lines := _detail_lines(record, options, is_verbose=is_verbose):
+    # The coverage of a search means little if its first failure cut it short.
+    shown = [
+        record for record in records if is_verbose or not (record.existing_test or _stopped_at_failure(record, options))
+    ]
+    paragraphs = [(record, _detail_lines(record, options, is_verbose=is_verbose)) for record in shown]
+    only_gaps = [record for record, lines in paragraphs if record.not_tried and len(lines) == 1]
+    shares_line = len(only_gaps) > _MAX_GAP_LINES
+    for record, lines in paragraphs:
+        if lines and not (shares_line and record in only_gaps):
             yield f"{record.name}: " + "\n  ".join(lines)
+    if shares_line:
+        names_by_gap = _names_by_text((record.name, gap) for record in only_gaps for gap in record.not_tried)
+        yield f"Not tried: {'; '.join(f'{gap} (in {names})' for gap, names in names_by_gap.items())}."
 
 
 def _stopped_at_failure(record: ResultRecord, options: Options) -> bool:
@@ -67,12 +69,12 @@ def _stopped_at_failure(record: ResultRecord, options: Options) -> bool:
 
 
 def _detail_lines(record: ResultRecord, options: Options, *, is_verbose: bool) -> list[str]:
-    lines = record.scope()
+    lines = limit_lines(record)
     if options.seconds and record.verdict is SearchVerdict.PASS:
         lines.append(f"repeat it with --sim-examples={record.examples} in place of --sim-seconds")
     if is_verbose:
-        lines += _aligned(record.hits.table())
-        lines += record.statistics()
+        lines += _aligned(hit_table(record.hits))
+        lines += statistics(record)
         lines += record.list_summary.verbose_lines
     if record.page and (is_verbose or record.list_summary.has_untried or record.failures):
         lines.append(f"look at: {record.page}")
@@ -87,39 +89,28 @@ def _aligned(rows: Sequence[Sequence[str]]) -> list[str]:
 
 def warnings(records: Sequence[ResultRecord]) -> list[str]:
     """Return each distinct warning, prefixed with the names of the searches it applies to."""
-    names_by_warning: dict[str, list[str]] = {}
-    for record in records:
-        name = record.test if record.existing_test else record.name
-        for warning in record.warnings:
-            names_by_warning.setdefault(warning, []).append(name)
-    return [f"{', '.join(dict.fromkeys(names))}: {warning}" for warning, names in names_by_warning.items()]
+    named = (
+        (record.test if record.existing_test else record.name, text) for record in records for text in record.warnings
+    )
+    return [f"{names}: {warning}" for warning, names in _names_by_text(named).items()]
 
 
-def table(records: Sequence[ResultRecord], *, width: int, colour: bool) -> str:
-    """Return a table with a row for each search."""
-    grid = Table(box=box.SIMPLE)
-    for heading in ("search", "verdict"):
-        grid.add_column(heading, no_wrap=True)
-    for heading in ("examples", "failing", "run twice"):
-        grid.add_column(heading, justify="right", no_wrap=True)
-    grid.add_column("faults with an effect", min_width=24)
+def _names_by_text(named_texts: Iterable[tuple[str, str]]) -> dict[str, str]:
+    """Return each distinct text with the list of the searches that have it."""
+    names_by_text: dict[str, list[str]] = {}
+    for name, text in named_texts:
+        names_by_text.setdefault(text, []).append(name)
+    return {text: ", ".join(dict.fromkeys(names)) for text, names in names_by_text.items()}
+
+
+def table(records: Sequence[ResultRecord]) -> list[str]:
+    """Return the lines of a table with a row for each search."""
+    rows = [["search", "verdict", "examples", "failing", "run twice"]]
+    faults = ["faults with an effect"]
     for record in records:
-        examples = str(record.examples)
-        if record.known_examples:
-            examples += f" + {record.known_examples} known"
-        faults = ", ".join(f"{kind} {count}" for kind, count in record.faults.items() if count)
-        grid.add_row(
-            Text(without_controls(record.name)),  # rich would take a parameter in brackets for markup
-            record.verdict,
-            examples,
-            str(record.failing_examples),
-            str(record.second_runs),
-            faults or "none",
-            style="red" if record.failures else None,
+        examples = (
+            f"{record.examples} + {record.known_examples} known" if record.known_examples else str(record.examples)
         )
-    width = max(width, _MIN_WIDTH, *(len(record.name) + _WIDTH_BESIDE_NAME for record in records))
-    console = Console(width=width, force_terminal=colour, no_color=not colour, highlight=False)
-    with console.capture() as capture:
-        console.print(grid)
-    # A narrow terminal would wrap the padding.
-    return "".join(f"{line.rstrip()}\n" for line in capture.get().splitlines())
+        rows.append([record.name, record.verdict, examples, str(record.failing_examples), str(record.second_runs)])
+        faults.append(", ".join(f"{kind} {count}" for kind, count in record.faults.items() if count) or "none")
+    return [f"  {row}  {text}" for row, text in zip(_aligned(rows), faults, strict=True)]

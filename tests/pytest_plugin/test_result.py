@@ -7,14 +7,13 @@ from pathlib import Path
 import pytest
 
 import simharness as sim
-from simharness.cli.sweep_summary import Summary, _print_coverage
+from simharness.cli.sweep_summary import Summary, _print_coverage, finish
 from simharness.report.summary import details, totals, warnings
+from simharness.search.coverage.counters import IGNORED
 from simharness.search.coverage.goals import Goal, GoalKind
-from simharness.search.coverage.ignored import IGNORED
 from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.options import Options
-from simharness.search.result import SearchResult
-from simharness.search.result_record import FailureRecord, ResultRecord
+from simharness.search.result import FailureRecord, ResultRecord, SearchResult
 from simharness.sweep.target import SweepTarget, Totals
 from tests.stateful.running import REPO, explore, project, record, run_pytest
 from tests.stateful.toy import StreamKind
@@ -87,8 +86,12 @@ def test_what_limits_a_pass_needs_no_verbose_option() -> None:
 
 def test_a_sweep_warns_of_crashes_that_it_could_not_try(capsys: pytest.CaptureFixture[str]) -> None:
     row = {"seed": 0, "case": {}, "outcome": "Pass", "digest": "", "counters": {}, "goals": {str(_CANNOT_CRASH): False}}
-    _print_coverage(Namespace(), SweepTarget("pays"), Summary(Totals([row]), Comparison(), None, 0, 0))
-    assert "could not try a crash" in capsys.readouterr().out
+    target, rows = SweepTarget("pays"), Totals([row])
+    target.warnings = ["rules switched off: ALL"]
+    swept = finish(target, rows, Comparison(), None)
+    assert (swept.verdict, swept.warnings) == ("Pass", ["could not try a crash", *target.warnings])
+    _print_coverage(Namespace(), target, Summary(swept, rows, Comparison(), None, 0, 0))
+    assert capsys.readouterr().out == "warning      could not try a crash\n"  # the headline has the other
 
 
 def test_examples_of_known_failures_are_counted_apart() -> None:

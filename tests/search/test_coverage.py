@@ -5,9 +5,7 @@ import pytest
 from hypothesis import find
 
 from simharness import SimulationMachine, faults, ints, links, meshes
-from simharness.report.summary import (
-    table,
-)
+from simharness.report.summary import table
 from simharness.search.coverage.counters import check_counter, count, fixed_counters, needs_observer
 from simharness.search.coverage.goals import Goal, GoalKind
 from simharness.search.coverage.vacuity import missed_counters, missed_goals
@@ -346,9 +344,9 @@ def test_the_table_cuts_off_nothing():
     result = SearchResult("p[red]")
     result.counters.update(partition=3)
     total = result_record(result)
-    shown = table([total], width=100, colour=False)
+    shown = "\n".join(table([total]))
     assert "p[red]" in shown
     assert "partition 3" in shown
     assert "\x1b" not in shown
     total.name, total.faults = "test_" + "long" * 15, {"connection_reset": 17}
-    assert "connection_reset 17" in table([total], width=80, colour=False)
+    assert "connection_reset 17" in table([total])[1]

@@ -11,8 +11,7 @@ from simharness.report.record_builder import record_of
 from simharness.search import session_options
 from simharness.search.failures import PropertyFailedError
 from simharness.search.options import DEV, Options
-from simharness.search.result import SearchResult
-from simharness.search.result_record import ResultRecord
+from simharness.search.result import ResultRecord, SearchResult
 from simharness.search.settings import SearchSettings, choose_settings
 from simharness.stateful.machine_search import searchable_machine
 

@@ -2,7 +2,7 @@
 
 The user's function names the leader, if the test has one. Otherwise we guess that the leader is the
 server that starts most conversations, as it does with heartbeats. A guess only chooses the targets of
-faults, so a wrong guess slows the search and does no other harm.
+faults and is never reported, so a wrong guess slows the search and does no other harm.
 """
 
 from collections import deque
