@@ -7,36 +7,46 @@ has one labelled field per line, and omits empty fields:
     violation    store.toml, 100 seeds
     outcomes     2 Fail, 98 Pass
 
-A sweep without failures is still inconclusive if it tested too little. Both formats call `reproduce`,
-which writes the scenario file of the first failure and may shrink it.
+`finish` turns the totals into the record of a search, which has the verdict and the warnings, as under pytest.
+Both formats call `_reproduce`, which saves the first failure and may shrink it.
 """
 
 import argparse
 import shlex
 import sys
-from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
+from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from simharness.cli import formatting
+from simharness.cli import formatting, progress
+from simharness.cli.default_paths import SWEEPS, default_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
-from simharness.cli.sweep_reproduction import reproduce, write_scenario
+from simharness.report.coverage_text import ignored_lines
+from simharness.report.record_builder import record_of
 from simharness.search.coverage.goals import GoalKind
-from simharness.search.coverage.ignored import ignored_counts, ignored_lines
-from simharness.search.coverage.vacuity import missed_program_goals, why_inconclusive
+from simharness.search.coverage.vacuity import missed_goals, why_inconclusive
 from simharness.search.determinism.process_comparison import Comparison
+from simharness.search.options import Options
+from simharness.search.replay_commands import with_hash_seed
+from simharness.search.result import FailureRecord, ResultRecord, SearchVerdict
+from simharness.search.session_options import Session
+from simharness.simulator.bundle.files import write_file
+from simharness.simulator.plugins import registry
 from simharness.support.safe_repr import printable
 from simharness.support.units import U63_MAX
-from simharness.sweep.target import SweepRow, SweepTarget, Totals, describe
+from simharness.sweep.scenario_targets import PropertyTarget
+from simharness.sweep.target import RunFile, ShrinkInterrupted, SweepRow, SweepTarget, Totals, describe
 from simharness.sweep.task import RunId
 
 _HEADLINES: Final = {"Diverged": "lost determinism", "Fail": "violation", "Abort": "abort"}
 """The headline for each failing outcome, worst first. "Diverged" means that two runs of a seed differ."""
+_NO_EFFECT: Final = "{} was injected and never had an effect"
 
 
 class Summary(NamedTuple):
     """The result of a sweep."""
 
+    record: ResultRecord
     totals: Totals
     comparison: Comparison
     """The result of repeating one run in fresh processes. It has `lines` only if they differed."""
@@ -51,17 +61,35 @@ class Summary(NamedTuple):
         """The worst failing outcome, as a key of `_HEADLINES`, or None if nothing failed."""
         if self.comparison.lines:
             return "Diverged"
-        for outcome in _HEADLINES:
-            if outcome in self.totals.outcomes:
-                return outcome
-        return None
+        return next((outcome for outcome in _HEADLINES if outcome in self.totals.outcomes), None)
 
     @property
     def exit_code(self) -> int:
         """The exit code of the command."""
-        if self.worst_failure is not None:
+        if self.record.verdict is SearchVerdict.FAIL:
             return ABORTED if self.worst_failure == "Abort" else FAILED
-        return INCONCLUSIVE if self.totals.is_inconclusive or self.uncovered else PASSED
+        return PASSED if self.record.verdict is SearchVerdict.PASS else INCONCLUSIVE
+
+
+def finish(target: SweepTarget, totals: Totals, comparison: Comparison, uncovered: list[str] | None) -> ResultRecord:
+    """Complete the result of a sweep after its last row, and return its record."""
+    result = totals.result
+    result.name = target.name
+    result.notes += target.warnings
+    result.determinism.why_not_compared = comparison.left_out
+    if comparison.lines:
+        result.plain_failures.append(FailureRecord(signature="Diverged", headline=comparison.lines[0]))
+    if not result.plain_failures:
+        result.untested = missed_goals(result.goals)
+        # A sweep has many examples, so it demands more than pytest does.
+        result.untested += map(_NO_EFFECT.format, filter(target.requires_effect, totals.faults_without_effect))
+        result.untested += uncovered or ()
+        if totals.verdicts["Inconclusive"] or totals.outcomes["Inconclusive"]:
+            result.untested.append("a verdict is Inconclusive")
+    result.is_finished = True
+    session = Session(Options())
+    session.test_id = target.name
+    return record_of(result, session)
 
 
 def summary_as_json(args: argparse.Namespace, target: SweepTarget, summary: Summary) -> dict[str, Any]:
@@ -70,7 +98,7 @@ def summary_as_json(args: argparse.Namespace, target: SweepTarget, summary: Summ
     first_failing = None
     if totals.failing:
         row = totals.failing[0]
-        first_failing = {**row, "replay": reproduce(args, target, row, summary.comparison).replay}
+        first_failing = {**row, "replay": _reproduce(args, target, row, summary.comparison)["replay"]}
     return {
         "target": printable(target.name),
         "bugs": target.overrides.bugs,
@@ -88,7 +116,7 @@ def summary_as_json(args: argparse.Namespace, target: SweepTarget, summary: Summ
         "maxima": _json_counts(totals.maxima),
         "counters": {case: _json_counts(counters) for case, counters in totals.counters.items()},
         "faults_without_effect": totals.faults_without_effect,
-        "untested": totals.untested,
+        "untested": missed_goals(totals.goals),
         "uncovered": summary.uncovered,
         "differs": summary.comparison.lines,
         "left_out": summary.comparison.left_out,
@@ -133,7 +161,8 @@ def print_summary(args: argparse.Namespace, target: SweepTarget, summary: Summar
     elif summary.seconds and totals.runs >= summary.seconds and not args.merge:
         _print_field("speed", f"{totals.runs // summary.seconds} runs/s")
     _print_coverage(args, target, summary)
-    _print_block("differs", summary.comparison.lines)
+    for index, line in enumerate(summary.comparison.lines):
+        _print_field("" if index else "differs", line)
     _print_field("left out", summary.comparison.left_out)
     if totals.failing:
         _print_failures(args, target, summary)
@@ -144,7 +173,7 @@ def print_summary(args: argparse.Namespace, target: SweepTarget, summary: Summar
             _print_field("reason", f"{kind}: {why_inconclusive(totals.goals, kind)}")
         file = target.file_of(row)
         if file is not None:
-            _print_field("look at", shlex.join(["simharness", "run", write_scenario(target, row, file)]))
+            _print_field("look at", shlex.join(["simharness", "run", _write_scenario(target, row, file)]))
 
 
 def _print_coverage(args: argparse.Namespace, target: SweepTarget, summary: Summary) -> None:
@@ -152,19 +181,16 @@ def _print_coverage(args: argparse.Namespace, target: SweepTarget, summary: Summ
     totals = summary.totals
     _print_counters(args, target, summary)
     for kind in totals.faults_without_effect:
-        remark = (
-            ". Run more seeds, or remove the fault"
-            if target.requires_effect(kind)
-            else "; the property does not require one"
-        )
-        _print_field("no effect", f"{kind} was injected and never had an effect{remark}")
+        is_required = target.requires_effect(kind)
+        remark = ". Run more seeds, or remove the fault" if is_required else "; the property does not require one"
+        _print_field("no effect", _NO_EFFECT.format(kind) + remark)
     if summary.worst_failure is None:
-        for line in totals.untested:
+        for line in missed_goals(totals.goals):
             _print_field("untested", line)
-        for line in missed_program_goals(totals.goals):
+    for line in summary.record.warnings:
+        if line not in (*target.warnings, summary.comparison.left_out):  # these have their own places
             _print_field("warning", line)
-    all_counters = sum(totals.counters.values(), Counter[str]())
-    for line in ignored_lines(ignored_counts(all_counters)):
+    for line in ignored_lines(summary.record.ignored):
         _print_field("ignored", line)
 
 
@@ -185,28 +211,17 @@ def _print_failures(args: argparse.Namespace, target: SweepTarget, summary: Summ
     for row in others:
         _print_field("also", f"{run_name(row)}: {describe(row)}")
     _print_field("first", f"{run_name(first)}: {describe(first)}")
-    _print_lines(target.explain(first))
+    for line in target.explain(first):
+        print(printable(line))
     sys.stdout.flush()  # shrinking may take long
-    reproduction = reproduce(args, target, first, summary.comparison)
-    _print_field("shrunk", reproduction.shrunk)
-    _print_field("replay", reproduction.replay)
-    _print_field("look at", reproduction.look_at)
-
-
-def _print_block(label: str, lines: Iterable[str]) -> None:
-    for index, line in enumerate(lines):
-        _print_field(label if index == 0 else "", line)
+    for label, text in _reproduce(args, target, first, summary.comparison).items():
+        _print_field(label, text)
 
 
 def _print_field(label: str, text: str) -> None:
     """Print a line of the summary, unless it has no text."""
     if text:
-        _print_lines([f"{label:<12} {text}"])
-
-
-def _print_lines(lines: Iterable[str]) -> None:
-    for line in lines:
-        print(printable(line))
+        print(printable(f"{label:<12} {text}"))
 
 
 def _format_counts(counts: Mapping[str, int]) -> str:
@@ -216,3 +231,74 @@ def _format_counts(counts: Mapping[str, int]) -> str:
 def run_name(row: SweepRow) -> str:
     """Return a name such as `seed 7, ring`."""
     return str(RunId(row["seed"], row["case"]))
+
+
+def _reproduce(args: argparse.Namespace, target: SweepTarget, row: SweepRow, comparison: Comparison) -> dict[str, str]:
+    """Save a failing run, and shrink it if that was requested and is possible. Return the lines about it, by label."""
+    file = target.file_of(row)
+    if file is None:
+        return {"replay": _repeat_sweep_command(args, target, row)}
+    path = _write_scenario(target, row, file)
+    replay = target.replay_command(row, path)
+    if replay is None:  # one run of the file does not show the failure, as with nondeterminism
+        return {"replay": _repeat_sweep_command(args, target, row), "look at": _inspection_commands(row, path)}
+
+    lines = _remember(target, row, file)  # before shrinking, which Ctrl-C may end
+    if comparison.lines:  # the run depends on its process, so it may not fail in ours
+        note = "  # not shrunk; use `shrink` in place of `run`" if args.shrink else ""
+        replay = with_hash_seed(replay, comparison.hash_seeds) + note
+    elif args.shrink and (shrunk := _shrink(args, target, row)):
+        limit = "" if shrunk.is_complete else "; stopped at its limit"
+        lines["shrunk"] = f"from {_describe_size(file)} to {_describe_size(shrunk)}{limit}"
+        replay = target.replay_command(row, _write_scenario(target, row, shrunk, "-shrunk")) or replay
+        _remember(target, row, shrunk)
+    return lines | {"replay": replay}
+
+
+def _remember(target: SweepTarget, row: SweepRow, file: RunFile) -> dict[str, str]:
+    if isinstance(target, PropertyTarget) and (known_file := target.remember(row, file)):
+        return {"known": f"pytest runs it first from now on. To forget it, remove {known_file}"}
+    return {}
+
+
+def _repeat_sweep_command(args: argparse.Namespace, target: SweepTarget, row: SweepRow) -> str:
+    """Return the sweep command that repeats a failure which no scenario file shows."""
+    twice = ["--twice"] if args.twice else []
+    command = target.sweep_command(row["seed"], row["case"], *twice)
+    if args.shrink:
+        command += "  (not shrunk: no assertion of the file shows it)"
+    return command
+
+
+def _describe_size(file: RunFile) -> str:
+    if file.scenario is None:
+        return formatting.count(file.faults, "entry", "entries")
+    return formatting.describe_size(file.scenario)
+
+
+def _shrink(args: argparse.Namespace, target: SweepTarget, row: SweepRow) -> RunFile | None:
+    with progress.bar("shrinking", hidden=args.json) as show:
+        try:
+            return target.shrink(row, lambda runs: show(runs, f"{runs} runs"))
+        except ShrinkInterrupted as interrupt:
+            print(f"so far       {_write_scenario(target, row, interrupt.smallest, '-shrunk')}", file=sys.stderr)
+            raise
+
+
+def _write_scenario(target: SweepTarget, row: SweepRow, file: RunFile, suffix: str = "") -> str:
+    """Write the file of a run, and return its path."""
+    is_registered = registry.plugin_with("targets", target.name) or registry.plugin_with("properties", target.name)
+    parts = [target.name if is_registered else default_name(target.name), str(row["seed"]), *row["case"].values()]
+    path = SWEEPS.joinpath(f"{'-'.join(parts)}{suffix}.toml")
+    write_file(path, file.text.encode())
+    return str(path)
+
+
+def _inspection_commands(row: SweepRow, path: str) -> str:
+    """Return commands to inspect a failure that a single run of its file does not show."""
+    if row["outcome"] == "Fail":
+        return f"{shlex.join(['simharness', 'view', path])}  (the run until the assert)"
+    bundle = str(Path(path).with_suffix(""))
+    record = shlex.join(["simharness", "run", path, "--out", bundle])
+    replay = shlex.join(["simharness", "replay", bundle])
+    return f"{record}; {replay}  (which shows the first difference)"

@@ -7,9 +7,12 @@ its run, so any process can compute it.
 `rows` passes a single iterator of runs through two stages. `resumed_rows` consumes the runs that an
 earlier sweep has saved, and `_compute_rows` executes the rest. For example, if a sweep of seeds 0 to
 9 finds four rows in its file, it yields those, then runs seeds 4 to 9 and appends their rows.
+
+`merged_rows` runs no seeds. Shard `i` of `n` has saved the rows of the seeds with `seed % n == i`, in order, so
+each row is the next line of the shard that owns its seed.
 """
 
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack, closing
 from itertools import chain
 from pathlib import Path
@@ -17,9 +20,9 @@ from typing import Final, NamedTuple
 
 from simharness.search.options import ROOT
 from simharness.support.dask_cluster import Cluster
-from simharness.support.errors import OperationalError
+from simharness.support.errors import InputError, OperationalError
 from simharness.sweep.ordered_map import ordered_map
-from simharness.sweep.row_file import RowFile
+from simharness.sweep.row_file import RowFile, read_rows
 from simharness.sweep.target import SweepRow
 from simharness.sweep.task import RunId, Task
 
@@ -54,15 +57,11 @@ def rows(
         yield from chain(saved_rows, new_rows)
 
 
-def _is_small(task: Task, seeds: range) -> bool:
-    seed_count = len(seeds[: _FEW_RUNS + 1])  # `len(seeds)` overflows for a huge range
-    return seed_count * len(task.target().cases) <= _FEW_RUNS
-
-
 def _compute_rows(
     task: Task, runs: Iterator[RunId], *, seeds: range, jobs: int, file: RowFile | None, dask: str | None
 ) -> Generator[SweepRow]:
     """Execute the remaining runs in order, and save each row before yielding it."""
+    seed_count = len(seeds[: _FEW_RUNS + 1])  # `len(seeds)` overflows for a huge range
     with ExitStack() as stack:
         new_rows: Iterator[SweepRow]
         if dask is not None:
@@ -71,7 +70,7 @@ def _compute_rows(
             new_rows = stack.enter_context(closing(ordered_map(task.row, runs, cluster)))
             if dask:
                 new_rows = _compared_with_this_machine(new_rows, task.row)
-        elif jobs == 1 or _is_small(task, seeds):
+        elif jobs == 1 or seed_count * len(task.target().cases) <= _FEW_RUNS:
             new_rows = map(task.row, runs)
         else:
             new_rows = stack.enter_context(closing(ordered_map(task.row, runs, jobs)))
@@ -126,3 +125,47 @@ def _recheck(saved: _SavedRow, file: RowFile, compute: Callable[[RunId], SweepRo
     if compute(saved.run) != saved.row:
         reason = "rerunning its seed gives a different row: the code or its inputs have changed"
         raise file.mismatch_error(saved.line, reason)
+
+
+class _Shard(NamedTuple):
+    path: Path
+    rows: Iterator[SweepRow]
+    """The rows that have not been merged yet."""
+
+
+def merged_rows(task: Task, seeds: range, paths: Sequence[Path]) -> Generator[SweepRow]:
+    """Yield the rows of some seeds, in order, from the files of all shards.
+
+    Raises:
+        InputError: If the files are not all shards of this sweep, each complete and written by the same sources.
+    """
+    shards = _open_shards(task, paths)
+    count = len(shards)
+    for run in task.runs(seeds):
+        shard = shards[run.seed % count]
+        row = next(shard.rows, None)
+        if row is None or not run.matches(row):
+            rule = f"the row of {run} is missing: the shard is not finished, or it has other seeds"
+            raise InputError(file=str(shard.path), field="--merge", rule=rule)
+        yield row
+
+
+def _open_shards(task: Task, paths: Sequence[Path]) -> dict[int, _Shard]:
+    """Validate the headers, and return the shards by index. Each index below `len(paths)` is present."""
+    shards: dict[int, _Shard] = {}
+    sources = None
+    for path in paths:
+        header, shard_rows = read_rows(path)
+        index, count = header.shard
+        sources = sources or header.sources
+        if header.without_code() != task.header(header.shard) or header.sources != sources:
+            rule = "it belongs to another sweep, or different code wrote it"
+        elif count != len(paths):
+            rule = f"it is one of {count} shards, but {len(paths)} files are given"
+        elif index in shards or index >= count:
+            rule = f"shard {index} is given twice, or does not exist"
+        else:
+            shards[index] = _Shard(path, (row for _line, row in shard_rows))
+            continue
+        raise InputError(file=str(path), field="--merge", rule=rule)
+    return shards

@@ -17,6 +17,7 @@ ended the run. The outcome `Diverged` means that two runs of the same scenario d
 """
 
 import hashlib
+import inspect
 from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
@@ -31,8 +32,10 @@ from simharness.search.coverage.counters import injected_kinds
 from simharness.search.coverage.goals import Goal, GoalKind, Goals
 from simharness.search.determinism.process_comparison import Comparison, compare_processes
 from simharness.search.judge_run import ExampleResult, judge_example, label_of_run, run_example
+from simharness.search.known_failures import DamagedRecordError, KnownFailures
 from simharness.search.options import Options
 from simharness.search.replay_commands import run_command
+from simharness.search.shrink.origin import Origin
 from simharness.search.shrink.shrinker import Shrinker
 from simharness.search.shrinking import runs_differ
 from simharness.simulator.bundle.digest import event_lines
@@ -59,19 +62,13 @@ _SEEDS_TO_SEARCH: Final = 20
 """A bug or an option is refused if it applies to no peer in the examples of this many seeds."""
 
 
-class _CachedExample(NamedTuple):
-    seed: int
-    case: Case
-    example: DrawnExample
-
-
 class ExampleTarget(SweepTarget):
     """A target that draws a scenario for each run, and judges it as pytest does. Subclasses implement `draw`."""
 
     max_shrink_runs = 5_000
     max_shrink_dispatches = 1 << 62  # effectively unlimited
-    _cached: _CachedExample | None = None
-    """The latest result of `_example_of`."""
+    _cached: tuple[SweepRow, DrawnExample] | None = None
+    """The latest argument and result of `_example_of`."""
     _has_verified_snapshot = False
     """Whether this process has rerun an example that started from another example's process snapshot."""
 
@@ -141,7 +138,8 @@ class ExampleTarget(SweepTarget):
         """Return a run as a scenario file, without shrinking it."""
         example = self._example_of(row)
         with self._using_overrides():
-            return self._scenario_file(row, example.origin().with_limits(example.scenario), _recording_of(example))
+            origin = example.origin()
+            return self._scenario_file(row, origin.with_limits(example.scenario), origin, _recording_of(example))
 
     def shrink(self, row: SweepRow, progress: Callable[[int], None], check: str | None = None) -> RunFile:
         """Shrink the scenario of a run, within what its property could have drawn.
@@ -172,8 +170,10 @@ class ExampleTarget(SweepTarget):
                 with using_recording(recording):
                     shrinker.confirm()
             except KeyboardInterrupt:
-                raise ShrinkInterrupted(self._scenario_file(row, shrinker.so_far().scenario)) from None
-        return self._scenario_file(row, shrunk.scenario, recording)._replace(is_complete=shrunk.complete)
+                smallest = self._scenario_file(row, shrinker.so_far().scenario, shrinker.best.origin)
+                raise ShrinkInterrupted(smallest) from None
+        file = self._scenario_file(row, shrunk.scenario, shrinker.best.origin, recording)
+        return file._replace(is_complete=shrunk.complete)
 
     def replay_command(self, row: SweepRow, file: str) -> str | None:
         """Return the command that runs the file, with the limit that the run has exceeded."""
@@ -193,17 +193,20 @@ class ExampleTarget(SweepTarget):
 
     def _example_of(self, row: SweepRow) -> DrawnExample:
         """Return a row's example. It is cached, because drawing a stateful property takes a whole run."""
-        if self._cached is None or (self._cached.seed, self._cached.case) != (row["seed"], row["case"]):
-            self._cached = _CachedExample(row["seed"], row["case"], self.example(row["seed"], row["case"]))
-        return self._cached.example
+        if self._cached is None or self._cached[0] != row:
+            self._cached = row, self.example(row["seed"], row["case"])
+        _, example = self._cached
+        return example
 
-    def _scenario_file(self, row: SweepRow, scenario: Scenario, recording: Recording | None = None) -> RunFile:
+    def _scenario_file(
+        self, row: SweepRow, scenario: Scenario, origin: Origin, recording: Recording | None = None
+    ) -> RunFile:
         fails = _is_shown_by_file(row)
         limits = self._example_of(row).limits
         label = from_recording(recording, partial(label_of_run, scenario, KINDS, limits)) if fails else ""
         header = self.file_header(dict(secrets_of(scenario).mask_fields(row)), fails=fails, label=label)
         text = header + emit(scenario, brief=True)
-        return RunFile(text, mutation_counts(scenario)["mutations"], scenario)
+        return RunFile(text, mutation_counts(scenario)["mutations"], scenario, provenance=origin.provenance(scenario))
 
 
 def _recording_of(example: DrawnExample) -> Recording | None:
@@ -291,6 +294,7 @@ class PropertyTarget(ExampleTarget):
         with self._using_overrides():
             self._examples = examples_of(name, loaded.value)
         self._test = self._examples.test
+        self._machine = getattr(loaded.value, "machine", loaded.value)
 
     def goals(self) -> Goals:
         """Return a missed goal for each file with automatic fixtures or set-up functions, which a sweep cannot run."""
@@ -310,6 +314,25 @@ class PropertyTarget(ExampleTarget):
         del case
         return self._examples.example(seed)
 
+    def remember(self, row: SweepRow, file: RunFile) -> str:
+        """Make a run a known failure of a property in this project. Return the file that has it, if any."""
+        module = Path(self.name.partition(SEPARATOR)[0])
+        if not module.is_file():  # a registered name, or that of a module
+            module = Path(inspect.getfile(self._machine))
+        folders = _project_folders(module)
+        if not folders:
+            return ""
+        root = next(filter(_has_pytest_file, reversed(folders)), folders[0])
+        key = module.resolve().relative_to(root).as_posix()
+        session = session_options.Session(Options(overrides=self.overrides))
+        session.test_id = f"{key}::{self._test.class_name}::runTest"
+        try:
+            known = KnownFailures(self._test, key, session, root)
+        except DamagedRecordError:  # pytest reports that, and the sweep keeps its exit code
+            return ""
+        known.remember_from_sweep(row["seed"], file.text, file.provenance)
+        return session.known_file
+
 
 def _has_setup(file: Path) -> bool:
     return has_setup(load_reference(f"{file}:__dict__"))
@@ -323,10 +346,15 @@ def _files_of_test(test_id: str) -> list[Path]:
     module = Path(test_id.partition(SEPARATOR)[0])
     if not module.is_file():
         return []
-    above = (Path.cwd(), *Path.cwd().parents)
-    root = next(
-        (folder for folder in above if any(folder.joinpath(name).is_file() for name in _PYTEST_FILES)), Path.cwd()
-    )
-    folders = [folder for folder in reversed(module.resolve().parents) if folder.is_relative_to(root)]
-    conftests = [folder.joinpath("conftest.py") for folder in folders]
+    conftests = [folder.joinpath("conftest.py") for folder in _project_folders(module)]
     return [*(conftest for conftest in conftests if conftest.is_file()), module]
+
+
+def _project_folders(module: Path) -> list[Path]:
+    """Return the folders from the root of the working directory's project down to a module; none if it is elsewhere."""
+    root = next(filter(_has_pytest_file, (Path.cwd(), *Path.cwd().parents)), Path.cwd())
+    return [folder for folder in reversed(module.resolve().parents) if folder.is_relative_to(root)]
+
+
+def _has_pytest_file(folder: Path) -> bool:
+    return any(folder.joinpath(name).is_file() for name in _PYTEST_FILES)

@@ -2,7 +2,7 @@
 
 A sweep runs a target with many seeds. A seed may have several runs, one for each case (a combination
 of option values). The result of a run is a row: a small JSON object that can be sent between processes
-and saved in a file. `Totals` accumulates the rows for the final verdict.
+and saved in a file. `Totals` adds the rows to a `SearchResult`, which has the verdict, as under pytest.
 
 `SweepTarget` is the base class of all targets. The built-in ones are in `scenario_targets.py`.
 """
@@ -18,8 +18,12 @@ from typing import Annotated, Any, ClassVar, Final, Literal, NamedTuple
 import msgspec
 
 from simharness.search.coverage.goals import KEY_PATTERN, Goal, Goals
-from simharness.search.coverage.vacuity import add_goals, missed_goals
+from simharness.search.coverage.hits import KindHits
+from simharness.search.coverage.vacuity import add_goals
 from simharness.search.determinism.process_comparison import Comparison
+from simharness.search.result import FailureRecord, SearchResult
+from simharness.search.shrink.origin import Provenance
+from simharness.simulator.plugins.fault_classes import ENDS
 from simharness.simulator.plugins.overrides import BUG, Overrides
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.checked import check_attributes
@@ -76,6 +80,8 @@ class RunFile(NamedTuple):
     """The parsed scenario, or None if the target has its own file format."""
     is_complete: bool = True
     """False if shrinking stopped at a limit."""
+    provenance: Provenance | None = None
+    """How a property has drawn the scenario."""
 
 
 class ShrinkInterrupted(KeyboardInterrupt):
@@ -221,11 +227,6 @@ class SweepTarget:
         return "".join([f"{printable(line)}\n" for line in lines]) + "# extends: none\n\n"
 
 
-def case_name(case: Case) -> str:
-    """Return the values of a case as one name."""
-    return " ".join(case.values())
-
-
 def describe(row: SweepRow) -> str:
     """Return the first failure of a row in words, or else its outcome."""
     outcomes = {"Diverged": "two runs of it differ", "Inconclusive": "an Inconclusive verdict", "Pass": "a passing run"}
@@ -238,25 +239,23 @@ def describe(row: SweepRow) -> str:
 
 
 class Totals:
-    """The results of a sweep so far. Most attributes add up the `RowForm` field of the same name.
+    """The result of a sweep so far, and the figures that only sweeps have. Most add up the `RowForm` field of their name.
 
     Rows must be added in seed order, because `seeds` counts how often the seed changes.
     """
 
-    def __init__(
-        self, rows: Iterable[SweepRow] = (), *, requires_effect: Callable[[str], bool] = lambda _: True
-    ) -> None:
-        self._requires_effect = requires_effect
-        self.seeds = self.runs = 0
+    def __init__(self, rows: Iterable[SweepRow] = ()) -> None:
+        self.result = SearchResult()
+        self.verdicts = self.result.counts.outcomes
+        self.goals = self.result.goals
+        self.seeds = 0
         self.outcomes: Counter[str] = Counter()
-        self.verdicts: Counter[str] = Counter()
         self.failed: Counter[str] = Counter()
         """The number of runs in which each check failed."""
         self.faults: Counter[str] = Counter()
         """For each kind of fault, how many had an effect; 0 if all were injected without effect."""
-        self.goals: Goals = {}
         self.counters: defaultdict[str, Counter[str]] = defaultdict(Counter)
-        """The counters of each case, by `case_name`."""
+        """The counters of each case, by its values joined with spaces."""
         self.sums: Counter[str] = Counter()
         self.maxima: dict[str, int] = {}
         self.first: SweepRow | None = None
@@ -272,17 +271,15 @@ class Totals:
     def add(self, row: SweepRow) -> None:
         """Count one row."""
         seed = row["seed"]
-        case = case_name(row["case"])
+        case = " ".join(row["case"].values())
         outcome = row["outcome"]
-        self.runs += 1
+        self._add_to_result(row)
         if seed != self._last_seed:
             self.seeds += 1
         self._last_seed = seed
         self.outcomes[outcome] += 1
-        self.verdicts.update(row.get("verdicts", {}))
         self.failed.update(dict.fromkeys(row.get("failed", ()), 1))
         self.faults.update(row.get("faults", {}))
-        add_goals(self.goals, {Goal.from_key(key): is_reached for key, is_reached in row.get("goals", {}).items()})
         self.counters[case].update(row.get("counters", {}))
         self.sums.update(row.get("sums", {}))
         for name, value in row.get("maxima", {}).items():
@@ -295,22 +292,32 @@ class Totals:
         if outcome in FAILING and len(self.failing) < _MAX_FAILING_ROWS:
             self.failing.append(row)
 
+    def _add_to_result(self, row: SweepRow) -> None:
+        result = self.result
+        faults = row.get("faults", {})
+        result.counts.examples += 1
+        result.counts.outcomes.update(row.get("verdicts", {}))
+        result.counters.update({**faults, **row.get("counters", {})})
+        add_goals(result.goals, {Goal.from_key(key): is_reached for key, is_reached in row.get("goals", {}).items()})
+        for kind, count in faults.items():
+            if kind not in ENDS:
+                result.hits.kinds.setdefault(kind, KindHits()).total += count
+        if row["outcome"] in FAILING:
+            result.counts.failing_examples += 1
+            signature = next(iter(row.get("failed", ())), row["outcome"])
+            if all(failure.signature != signature for failure in result.plain_failures):
+                headline = f"seed {row['seed']}: {describe(row)}"
+                result.plain_failures.append(FailureRecord(signature=signature, headline=headline))
+
+    @property
+    def runs(self) -> int:
+        """The number of rows."""
+        return self.result.counts.examples
+
     @property
     def digest(self) -> str:
         """The digest of all runs. It is a sum, so the digests of shards add up to that of the whole sweep."""
         return f"{self._digest % (1 << 128):032x}"
-
-    @property
-    def is_inconclusive(self) -> bool:
-        """Whether a verdict was Inconclusive, a required fault never had an effect, or the Pass is vacuous."""
-        is_undecided = self.verdicts["Inconclusive"] or self.outcomes["Inconclusive"]
-        lacks_effect = any(map(self._requires_effect, self.faults_without_effect))
-        return bool(is_undecided or lacks_effect or self.untested)
-
-    @property
-    def untested(self) -> list[str]:
-        """The reasons why a Pass would be vacuous."""
-        return list(missed_goals(self.goals))
 
     @property
     def faults_without_effect(self) -> tuple[str, ...]:

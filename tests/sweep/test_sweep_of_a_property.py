@@ -1,5 +1,6 @@
 """A sweep of a property that a test module defines."""
 
+import json
 import os
 import re
 import sys
@@ -119,6 +120,42 @@ def write_with(simharness: Terminal, name: str, method: str, base: str = "Busy")
     with simharness.directory.joinpath(f"{name}.py").open("a", encoding="utf-8") as file:
         file.write(_MORE.format(base=base, method=method))
     return f"{name}.py::TestMore"
+
+
+@pytest.mark.slow
+def test_a_failure_of_a_sweep_is_known_to_pytest(simharness: Terminal) -> None:
+    """The shrunk run replaces the first. A sweep has no search for pytest to repeat, so a Pass forgets it."""
+    folder = project(simharness.directory)
+    target = write_with(simharness, "test_swept", "@invariant()\n    def calm(self): assert not self.now_ns, 'late'")
+    said = simharness("sweep", target, "--seed", "3", "--shrink")
+    (known,) = folder.glob(".simharness/known/*")
+    assert f"To forget it, remove {known.relative_to(folder)}\n" in said.out
+    (saved,) = json.loads(known.read_bytes())
+    assert saved["scenario"] == next(folder.glob(".simharness/sweeps/*-shrunk.toml")).read_text()
+    assert "1 Fail in 0 examples, plus 1 for known failures" in run_pytest(folder, target, "--sim-profile=fix").stdout
+
+    write_with(simharness, "test_swept", "@invariant()\n    def calm(self): assert self.now_ns >= 0")
+    text = run_pytest(folder, target, "--hypothesis-seed=1", "--sim-examples=5").stdout
+    assert ("1 Pass in 5 examples" in text, "repeats" in text, known.exists()) == (True, False, False), text
+
+
+@pytest.mark.parametrize(("most", "code", "verdict"), [(9_999, 0, "Pass"), (3, 1, "Fail")])
+def test_a_sweep_writes_the_json_file_of_pytest(simharness: Terminal, most: int, code: int, verdict: str) -> None:
+    target = write(simharness, f"test_json_{most}", most=most)
+    options = ["--seeds", "0..3", "--sim-json", "out.json"]
+    assert simharness("sweep", target, *options).code == code
+    written = json.loads(simharness.directory.joinpath("out.json").read_bytes())
+    (search,) = written["searches"]
+    assert (written["exit_status"], search["test"], search["verdict"]) == (code, target, verdict)
+    assert (search["examples"], search["options"]) == (3, options)
+    assert [failure["signature"] for failure in search["failures"]] == ["event_count"] * code
+    assert search["faults"]["peer_kill"] == search["hits"]["kinds"]["peer_kill"]["total"] > 0
+
+
+def test_the_json_file_cannot_replace_a_test(simharness: Terminal) -> None:
+    target = write(simharness, "test_kept")
+    assert simharness("sweep", target, "--seed", "0", "--sim-json", "test_kept.py").code == 2
+    assert "class Busy" in simharness.directory.joinpath("test_kept.py").read_text()
 
 
 @pytest.mark.parametrize(

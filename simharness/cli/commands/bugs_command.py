@@ -11,7 +11,7 @@ import os
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
@@ -27,13 +27,6 @@ from simharness.sweep.planted_bugs import BugRow, Detection, PlantedBug, bugs_of
 
 _FILE_MARK: Final = "# Planted bug "
 """The start of every file that this command writes. Other files are never overwritten."""
-
-
-class _TimedSearch(NamedTuple):
-    """The result of a search, and how long it took."""
-
-    search: Detection
-    seconds: int
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -72,11 +65,13 @@ def run(args: argparse.Namespace) -> int:
     width = max(len(bug.title) for _, bug in chosen)
     if not args.json:
         print(f"{'system':<10}  {'bug':<{width}}  {'runs':>6}  {'budget':>6}  seconds  without bug   found by")
-    results = _search_all(args, [bug for _, bug in chosen])
-    for (system, bug), result in zip(chosen, results, strict=True):
-        row = _make_row(system, bug, result)
+    for (system, bug), (search, seconds) in zip(chosen, _search_all(args, [bug for _, bug in chosen]), strict=True):
+        if search.scenario:
+            text = f"{_FILE_MARK}{bug.name}, found by {search.by}.\n{search.scenario}"
+            write_file(_scenario_path(args, bug), text.encode())
+        row = _make_row(system, bug, search, seconds)
         rows.append(row)
-        problems += bug.problems(result.search)
+        problems += bug.problems(search)
         if not args.json:
             _print_row(row, bug, width)
 
@@ -132,27 +127,20 @@ def _drop_unavailable(bugs: Sequence[tuple[str, PlantedBug]], *, may_skip: bool)
     return runnable
 
 
-def _search_all(args: argparse.Namespace, bugs: Sequence[PlantedBug]) -> Iterator[_TimedSearch]:
-    """Search for the bugs in parallel, save their scenarios, and yield the results in order."""
+def _search_all(args: argparse.Namespace, bugs: Sequence[PlantedBug]) -> Iterator[tuple[Detection, int]]:
+    """Search for the bugs in parallel, and yield the results in order, each with its seconds."""
     jobs = min(args.jobs or os.cpu_count() or 1, len(bugs))
-    results = map(_timed_search, bugs) if jobs == 1 else ordered_map(_timed_search, iter(bugs), jobs)
-    for bug, result in zip(bugs, results, strict=True):
-        if result.search.scenario:
-            text = f"{_FILE_MARK}{bug.name}, found by {result.search.by}.\n{result.search.scenario}"
-            write_file(_scenario_path(args, bug), text.encode())
-        yield result
+    return map(_timed_search, bugs) if jobs == 1 else ordered_map(_timed_search, iter(bugs), jobs)
 
 
-def _timed_search(bug: PlantedBug) -> _TimedSearch:
+def _timed_search(bug: PlantedBug) -> tuple[Detection, int]:
     started = time.monotonic_ns()
     search = bug.search(bug.budget)
     elapsed_ns = time.monotonic_ns() - started
-    rounded_seconds = (elapsed_ns + NS_PER_S // 2) // NS_PER_S
-    return _TimedSearch(search, rounded_seconds)
+    return search, (elapsed_ns + NS_PER_S // 2) // NS_PER_S
 
 
-def _make_row(system: str, bug: PlantedBug, result: _TimedSearch) -> BugRow:
-    search = result.search
+def _make_row(system: str, bug: PlantedBug, search: Detection, seconds: int) -> BugRow:
     return BugRow(
         system=system,
         bug=bug.name,
@@ -163,7 +151,7 @@ def _make_row(system: str, bug: PlantedBug, result: _TimedSearch) -> BugRow:
         runs=search.runs,
         size=search.size,
         without_bug=search.without_bug,
-        seconds=result.seconds,
+        seconds=seconds,
     )
 
 

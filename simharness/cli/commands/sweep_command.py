@@ -19,15 +19,15 @@ from typing import Final
 from simharness.cli import arguments, formatting, progress
 from simharness.cli.arguments import refuse_with
 from simharness.cli.default_paths import SWEEPS
-from simharness.cli.sweep_summary import Summary, print_summary, run_name, summary_as_json
+from simharness.cli.sweep_summary import Summary, finish, print_summary, run_name, summary_as_json
+from simharness.report.record_builder import write_records
 from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.workers import available_cores
 from simharness.simulator.bundle.files import check_output_file, check_writable, write_file
 from simharness.support.errors import UsageError
 from simharness.support.units import NS_PER_S, U63_MAX
 from simharness.sweep.row_file import RowFile
-from simharness.sweep.run_seeds import rows
-from simharness.sweep.shards import merged_rows
+from simharness.sweep.run_seeds import merged_rows, rows
 from simharness.sweep.target import FILE_MARK, SweepRow, SweepTarget, Totals
 from simharness.sweep.task import Task
 
@@ -62,11 +62,14 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add("--shrink", action="store_true", help="shrink the first failing run")
     add("--trace", action="store_true", help="with --seed: print the run's events")
     add("--emit", metavar="FILE", help="with --seed: write the run as a scenario file")
+    add("--sim-json", type=Path, metavar="PATH", help="write the result to a JSON file, as pytest does")
 
 
 def run(args: argparse.Namespace) -> int:
     """Run every seed that the row file does not have yet, and report on all of them."""
     seeds = _select_seeds(args)
+    if args.sim_json:
+        write_records(args.sim_json, [], exit_status=None)
     task = Task(args.target, tuple(args.bug), tuple(args.option), args.twice)
     target = task.load()
     _check_options(args, target)
@@ -79,7 +82,9 @@ def run(args: argparse.Namespace) -> int:
     # A small sweep misses rare events by chance, so its coverage is checked only on request.
     is_large = target.coverage_from_seeds is not None and totals.seeds >= target.coverage_from_seeds
     uncovered = target.coverage_gaps(totals) if args.fail_unreached or is_large else None
-    summary = Summary(totals, _compare_processes(target, totals), uncovered, resumed, seconds)
+    comparison = _compare_processes(target, totals)
+    totals.result.options = [word for word in args.argv[1:] if word != args.target]
+    summary = Summary(finish(target, totals, comparison, uncovered), totals, comparison, uncovered, resumed, seconds)
 
     trace = list(target.trace(totals.first)) if args.trace and totals.first else []
     if args.emit is not None and totals.first:
@@ -92,6 +97,8 @@ def run(args: argparse.Namespace) -> int:
     else:
         sys.stdout.writelines(f"{line}\n" for line in trace)
         print_summary(args, target, summary)
+    if args.sim_json:
+        write_records(args.sim_json, [summary.record], summary.exit_code)
     return summary.exit_code
 
 
@@ -155,7 +162,7 @@ def _check_options(args: argparse.Namespace, target: SweepTarget) -> None:
 def _run_seeds(args: argparse.Namespace, task: Task, seeds: range) -> tuple[Totals, int]:
     """Return the totals of all rows, and how many rows came from the row file."""
     target = task.target()
-    totals = Totals(requires_effect=target.requires_effect)
+    totals = Totals()
     totals.goals |= target.goals()
     seed_count = (seeds[-1] - seeds[0]) // seeds.step + 1  # `len` is limited to 63 bits
     run_count = seed_count * len(target.cases)
