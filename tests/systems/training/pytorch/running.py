@@ -8,7 +8,6 @@ from typing import Any
 
 import pytest
 
-from simharness.pytest_plugin.plugin import load_session_hooks
 from simharness.search import session_options
 from simharness.search.options import Options
 from simharness.support.errors import UnavailableError
@@ -29,14 +28,13 @@ def require(*packages: str) -> None:
 def judge(request: pytest.FixtureRequest, tmp_path: Path) -> Judge:
     """A function that runs the named properties of a job, or all. It returns the text of each that does not pass."""
     require("torch")
-    load_session_hooks(request.config)
 
     def run(job: pytorch.Job, *names: str, **options: Any) -> dict[str, str]:
         tests = pytorch.properties(job)
         names = names or tuple(name.removeprefix("test_") for name in vars(tests) if name.startswith("test_"))
         texts = {}
         for name in names:
-            # All properties run as the same test, so they would share its saved failure.
+            # All properties run as the same test, so they would share its output directory.
             search = Options(seed=1, shrink_seconds=1, directory=mkdtemp(dir=tmp_path), **options)
             with session_options.using(search) as session:
                 session.observer.stopwatch = lambda _: lambda: False  # results must not depend on the machine's speed
@@ -44,6 +42,8 @@ def judge(request: pytest.FixtureRequest, tmp_path: Path) -> Judge:
                     getattr(tests(), f"test_{name}")(request)
                 except (pytest.fail.Exception, pytest.skip.Exception) as outcome:
                     texts[name] = str(outcome)
+                if untested := session.results()[-1].untested:  # the plugin fails such a test
+                    texts[name] = "\n".join(untested)
         return texts
 
     return run

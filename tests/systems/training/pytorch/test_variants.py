@@ -1,5 +1,6 @@
 """Common habits of scripts raise no false alarm, and hide no bug. Mistakes in the declaration get one clear error."""
 
+import json
 import shutil
 import subprocess
 import sys
@@ -8,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from simharness.search.failure_paths import file_name
 from simharness.systems.training import pytorch
 from tests.systems.training.pytorch.running import JOBS, Judge, require
 
@@ -208,5 +210,27 @@ def test_a_saved_failure_is_tried_first_until_it_is_fixed(tmp_path: Path) -> Non
     assert [line for line in again.splitlines() if "SIGKILL" in line] == [
         line for line in first.splitlines() if "SIGKILL" in line
     ]
-    assert "1 passed" in run_pytest(tmp_path, "", test, "--sim-examples=1")
+    assert "1 Fail in 0 examples, plus 1 for known failures" in again
+    fixed = run_pytest(tmp_path, "", test, "--sim-examples=1")
+    assert ("1 passed" in fixed, "--sim-examples skipped the search that found it" in fixed) == (True, True)
     assert list(tmp_path.glob(".simharness/training/*")) == []
+
+
+def test_a_failure_that_version_0_5_saved_becomes_a_known_failure(tmp_path: Path) -> None:
+    test = "test_job.py::TestJob::test_train_resumes"
+    crashes = [{"position": {"steps": 4, "change": None}, "rank": 1, "signal": "SIGKILL", "restart_ranks": None}]
+    old = tmp_path / ".simharness/training" / file_name(test, "test_train_resumes") / "crashes.json"
+    old.parent.mkdir(parents=True)
+    old.write_text(json.dumps(crashes))
+    output = run_pytest(tmp_path, "loses_optimizer", test, "--sim-examples=1", "--sim-json=out.json")
+    assert "SIGKILL for rank 1 before the update of step 5" in output
+    (known,) = tmp_path.glob(".simharness/known/*")
+    assert ([json.loads(record["example"]) for record in json.loads(known.read_bytes())], old.exists()) == (
+        [crashes],
+        False,
+    )
+    (search,) = json.loads(tmp_path.joinpath("out.json").read_bytes())["searches"]
+    assert (search["test"], search["verdict"], search["examples"], search["failing_examples"]) == (test, "Fail", 2, 1)
+    assert tmp_path / search["failures"][0]["folder"] == old.parent
+    assert "the known failure is forgotten" in run_pytest(tmp_path, "", test, "--sim-examples=1")
+    assert not known.exists()
