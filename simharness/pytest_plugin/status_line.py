@@ -1,4 +1,4 @@
-"""Shows progress alongside pytest's output: a live line on a terminal, or a line a minute in a log.
+"""Shows progress alongside pytest's output: a live line on a terminal, or in a log a line for each minute of a long search.
 
 The live line overwrites pytest's unfinished line (such as `test_bank.py ..`), which is restored
 when the search ends. A pytest-xdist worker cannot restore that line, since only the controller
@@ -81,6 +81,8 @@ class StatusLine:
             self._write(ERASE_BELOW)
         elif self._is_drawn:
             self._write(_CLEAR_LINE + self._unfinished_pytest_line())
+        if not self._is_terminal:  # pytest's own output shows that tests end
+            self._last_shown_s = int(real_seconds())
         self._is_drawn = False
         self._at_line_start = False
 
@@ -96,7 +98,7 @@ class StatusLine:
         if self._timestamp_file and now_s - self._last_shown_s >= interval_s:
             # The file may be missing or half written. At worst, that costs one extra line.
             with suppress(OSError, ValueError):
-                self._last_shown_s = int(self._timestamp_file.read_bytes())
+                self._last_shown_s = max(self._last_shown_s, int(self._timestamp_file.read_bytes()))
         if now_s - self._last_shown_s < interval_s:
             return False
         self._last_shown_s = now_s

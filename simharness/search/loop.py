@@ -204,6 +204,10 @@ class Searchable(ABC):
         """Raise `RestartError` if the run of a known failure shows that the test must be simulated in another way."""
         del run
 
+    def replay_example(self, example: str, options: Options) -> None:
+        """Run a saved `SearchResult.failing_example`, and raise if it still fails. `options` are those that found it."""
+        del example, options
+
     @abstractmethod
     def loop(self, judge: Judge, chosen: SearchSettings, budget: Budget) -> None:
         """Feed examples to `judge` until a failure ends the search or `budget` runs out."""

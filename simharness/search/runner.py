@@ -36,8 +36,7 @@ from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.known_failures import KnownFailures
 from simharness.search.loop import RestartError, Searchable, run_examples
 from simharness.search.options import Options
-from simharness.search.result import SearchResult
-from simharness.search.result_record import SearchVerdict
+from simharness.search.result import SearchResult, SearchVerdict
 from simharness.search.session_options import Caller, Session
 from simharness.search.settings import with_search_seed
 from simharness.search.unshared_imports import StaleImportRestart

@@ -6,10 +6,17 @@ from typing import Any
 import msgspec
 
 from simharness.processes.shared.service_events import is_test_event
+from simharness.report.coverage_text import not_hit
 from simharness.search.failures import Failure
 from simharness.search.options import Options
-from simharness.search.result import MAX_LIST_SECONDS, ListProgress, SavedReport, SearchResult
-from simharness.search.result_record import ListSummary, ResultRecord
+from simharness.search.result import (
+    MAX_LIST_SECONDS,
+    ListProgress,
+    ListSummary,
+    ResultRecord,
+    SavedReport,
+    SearchResult,
+)
 from simharness.services.consistency.findings.distinct_findings import format_findings
 from simharness.services.consistency.findings.finding import Finding
 from simharness.services.consistency.trial_list import (
@@ -113,7 +120,8 @@ class ServiceResult(SearchResult):
         largest = self.determinism.largest_scenario
         service_of = {} if largest is None else table_of(largest).service_by_peer()
         # `not_tried` names the idle services.
-        return self.not_hit([peer for peer in self.exposed_peers if service_of.get(peer) not in self.fault_list.idle])
+        peers = [peer for peer in self.exposed_peers if service_of.get(peer) not in self.fault_list.idle]
+        return list(not_hit(self, peers))
 
     def _untried_startups(self) -> Iterator[str]:
         fault_list = self.fault_list

@@ -8,10 +8,10 @@ has a row per request, with a cell for each entry. `search_page.html` holds the 
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
+from simharness.report import coverage_text
 from simharness.report.html.templating import render, template_beside
 from simharness.search.failures import Failure
-from simharness.search.result import SearchResult
-from simharness.search.result_record import ResultRecord, SearchVerdict
+from simharness.search.result import ResultRecord, SearchResult, SearchVerdict
 from simharness.services.consistency.findings.finding import Finding
 from simharness.services.consistency.trial_list import TrialList, trials_of
 from simharness.services.faults.fault_list import Entry, EntryStatus, FaultList
@@ -100,6 +100,7 @@ def draw_search(
         template_beside(__file__),
         title=record.name,
         record=record,
+        coverage_text=coverage_text,
         meaning=_MEANINGS[record.verdict],
         failures=stats.ranked_failures(),
         findings=findings,

@@ -104,7 +104,7 @@ def worker_config(place: Path) -> Any:
 
 @pytest.mark.parametrize("workers", [0, 1, 4])
 def test_a_log_gets_a_line_a_minute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workers: int) -> None:
-    """That holds for the whole session: for many short searches, as under `--simulate`, and for any number of workers."""
+    """That holds for any number of workers. Short searches print nothing, however many there are."""
     screen, now = Screen(is_terminal=False), [0]
     monkeypatch.setattr(sys, "stderr", screen)
     monkeypatch.setattr(status_line, "real_seconds", lambda: now[0])
@@ -117,9 +117,13 @@ def test_a_log_gets_a_line_a_minute(tmp_path: Path, monkeypatch: pytest.MonkeyPa
             observer.begin(f"test_{now[0]}")
             observer.step("starting db", in_each_run=True)
             observer.end()
+    assert screen.getvalue() == ""
+    for now[0] in range(150, 300):
+        for observer in observers:
+            observer.step(f"at {now[0]} s", in_each_run=True)
     assert [line for line in screen.getvalue().splitlines() if line] == [
-        "simharness: test_60: starting db",
-        "simharness: test_120: starting db",
+        "simharness: test_149: at 209 s",
+        "simharness: test_149: at 269 s",
     ]
 
 

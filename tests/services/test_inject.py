@@ -60,10 +60,13 @@ def test_a_pass_counts_faults_by_hand(tmp_path: Path, workers: str) -> None:
     done = run_pytest(tmp_path, "-q", "-n", workers, "--sim-jobs=1", "--sim-examples=2", "--sim-json=results.json")
     assert (
         "2 examples, 2 with a fault. The search added no faults: the test has no `with world.faults():`, or never reached it.\n"
-        "  Hit: peer_kill 2 (once 2), restart 2 (api-2 2), stall 2 (api-1 2).\n"
         "  Not tried: message_loss, which had no effect.\n"
     ) in done.stdout
     (search,) = json.loads(tmp_path.joinpath("results.json").read_bytes())["searches"]
+    assert [search["hits"]["kinds"][kind]["by_target"] for kind in ("peer_kill", "stall")] == [
+        {"once": 2},
+        {"api-1": 2},
+    ]
     assert search["hits"]["kinds"]["restart"] == {"total": 2, "by_target": {"api-2": 2}, "on_leader": 0}
     assert "<h2>Hits</h2>" in tmp_path.joinpath(search["page"]).read_text()
 

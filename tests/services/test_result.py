@@ -4,8 +4,7 @@ import pytest
 
 import simharness as sim
 from simharness.processes.shared.service_events import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
-from simharness.search.coverage.counters import RunCoverage
-from simharness.search.coverage.ignored import IGNORED
+from simharness.search.coverage.counters import IGNORED, RunCoverage
 from simharness.search.result import SearchResult
 from simharness.services.coverage import add_coverage
 from simharness.services.faults.fault_list import FaultList

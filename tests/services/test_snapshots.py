@@ -54,7 +54,7 @@ def test_a_search_starts_its_services_once_and_cold_runs_agree(monkeypatch: pyte
 
     monkeypatch.setattr(TracerProcess, "exchange", noting)
     stats, failure = search_of(copied.counts_from_the_start, examples=5)
-    assert (failure, stats.notes, stats.counts.examples, stats.snapshots.reused) == (None, [], 5, 4)
+    assert (failure, stats.notes, stats.counts.examples, stats.reused_snapshots) == (None, [], 5, 4)
     assert stats.counters["process_exit"]
     assert (len(starts), stats.determinism.second_runs) == (2, 1)  # the snapshot, and the second run
     assert fault_coverage(stats.fault_list).start_lines()[0].startswith("4 of 5 examples began from a snapshot.")
@@ -67,7 +67,7 @@ def test_ci_repeats_more_examples_and_dev_one_even_without_a_reuse(monkeypatch: 
     monkeypatch.setattr("simharness.search.runner.why_vacuous", lambda *_, **__: [])
     monkeypatch.setattr(judge_run, "_difference", lambda *_: "another event")
     stats, failure = search_of(copied.counts_from_the_start, examples=1)
-    assert (stats.snapshots.reused, stats.determinism.second_runs, failure.kind) == (0, 1, "nondeterminism")
+    assert (stats.reused_snapshots, stats.determinism.second_runs, failure.kind) == (0, 1, "nondeterminism")
 
 
 @pytest.mark.slow

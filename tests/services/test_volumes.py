@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.slow, needs()]
 
 def test_examples_share_a_snapshot_but_no_files() -> None:
     stats, failure = search_of(shared_volume.reads_the_checkpoint, examples=4)
-    assert (failure, stats.snapshots.reused) == (None, 3)
+    assert (failure, stats.reused_snapshots) == (None, 3)
 
 
 def test_a_crash_leaves_an_empty_checkpoint() -> None:

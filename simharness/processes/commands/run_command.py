@@ -16,8 +16,8 @@ from simharness.cli.default_paths import flat_name
 from simharness.processes.report.program_report import IGNORED_KINDS, ignored_errors, is_cut_off
 from simharness.processes.shared.interactions import INTERACTION
 from simharness.processes.shared.program_events import PROCESS_KINDS, PROGRAM_KIND, PROGRAM_WAITING, program_output
+from simharness.report.coverage_text import ignored_lines
 from simharness.report.story.event_meaning import meaning_of
-from simharness.search.coverage.ignored import ignored_lines
 from simharness.simulator.bundle.files import write_file
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.disk.corruption import FILE_CORRUPTED

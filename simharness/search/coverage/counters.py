@@ -23,7 +23,6 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from simharness.search.coverage.goals import Goals
-from simharness.search.coverage.ignored import IGNORED
 from simharness.search.faults.effects import Effects
 from simharness.simulator.engine.records import EventRecord, MutationRecord, Record
 from simharness.simulator.plugins.fault_classes import ENDS, fault_class, is_fault_kind, named_faults
@@ -41,6 +40,7 @@ _FREE_FORM_PREFIXES: Final = ("drop:", "event:", "transition:")
 DECIDED: Final = "precondition:"
 INCONCLUSIVE: Final = "inconclusive:"
 """Prefixes of the counters of verdicts, which an assertion kind follows."""
+IGNORED: Final = "ignored:"
 BY_HAND: Final = "by_hand"
 
 

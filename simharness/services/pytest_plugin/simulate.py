@@ -21,7 +21,7 @@ import pytest
 
 from simharness.pytest_plugin.collect import ScenarioItem
 from simharness.pytest_plugin.session_state import IS_SEARCH, all_records, option, skip_longrepr
-from simharness.search.result_record import ResultRecord
+from simharness.search.result import ResultRecord
 from simharness.services.existing_tests import CannotSimulate, ExistingTest, search_existing
 from simharness.services.pytest_plugin.inner_options import inner_arguments, run_once
 from simharness.services.pytest_plugin.local_servers import system_of_config

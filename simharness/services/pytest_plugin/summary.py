@@ -6,8 +6,8 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from simharness.processes.faults.delays import Stall
-from simharness.search.coverage.ignored import ignored_lines
-from simharness.search.result_record import ResultRecord, SearchVerdict
+from simharness.report.coverage_text import ignored_lines
+from simharness.search.result import ResultRecord, SearchVerdict
 from simharness.services.fault_coverage import FaultCoverage
 from simharness.support.safe_repr import counted
 
