@@ -67,7 +67,7 @@ class _ServiceDriverKind(DriverKind):
         return table, tuple(peers)
 
     def new(self, scenario: Scenario, kinds: KindRegistry, limits: "Limits", root: "RedrawnRoot | None") -> Driver:
-        from simharness.services.driver import driver_for  # noqa: PLC0415  # slow to import
+        from simharness.consistency.driver import driver_for  # noqa: PLC0415  # slow to import
 
         return driver_for(scenario, kinds, limits, root)
 

@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from simharness.consistency.conductor import TrialConductor
 from simharness.processes.executable.kind import KIND
 from simharness.processes.executable.stopped_run import stopped_run
 from simharness.processes.report.program_report import failure_title
@@ -23,7 +24,6 @@ from simharness.report.story.short_text import cut
 from simharness.search.failure_paths import PASSING
 from simharness.search.failures import Failure
 from simharness.search.verdict_failure import events_of_kind
-from simharness.services.consistency.conductor import TrialConductor
 from simharness.services.failure import peers_named_in
 from simharness.services.orchestrator.orchestrator import Orchestrator
 from simharness.services.server_logs import new_log_lines

@@ -8,13 +8,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from simharness.consistency.findings.trial_failure import trial_failure
 from simharness.processes.faults.delays import Stall
 from simharness.processes.net.names import HostNames
 from simharness.processes.shared.program_events import NO_RETURN
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.search.failures import Failure
 from simharness.search.verdict_failure import FailedRun, events_of_kind
-from simharness.services.consistency.findings.trial_failure import trial_failure
 from simharness.services.reach import drawn_settings_of
 from simharness.services.shared.service_table import DEFAULT_STALL_MS, TEST_ARGUMENT, table_of
 from simharness.simulator.hosts.external import WORKLOAD_FAILED

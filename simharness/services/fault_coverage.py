@@ -10,11 +10,11 @@ from typing import Final
 
 import msgspec
 
-from simharness.processes.outages import MAX_SHORT_NS
-from simharness.services.consistency.trial_list import (
+from simharness.consistency.trial_list import (
     ConsistencyCoverage,
     trials_of,
 )
+from simharness.processes.outages import MAX_SHORT_NS
 from simharness.services.faults.fault_list import EntryStatus, FaultList
 from simharness.services.faults.fault_variant import FaultVariant
 from simharness.services.reach import Reach

@@ -21,6 +21,7 @@ from collections.abc import Mapping
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from simharness.consistency.accepted_file import AcceptedFindings
 from simharness.processes.shared.interactions import site_of
 from simharness.search import session_options
 from simharness.search.draws._hypothesis import decode_choices
@@ -29,7 +30,6 @@ from simharness.search.known_failure_update import OutdatedError, choices_of, ne
 from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
 from simharness.search.shrink import passes
 from simharness.search.shrink.origin import Choices, Provenance
-from simharness.services.consistency.accepted_file import AcceptedFindings
 from simharness.services.drawn_settings import DrawnSettings
 from simharness.services.faults.fault_blocks import forbidden_faults
 from simharness.services.faults.long_faults import timeout_ns

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from simharness.services.consistency.script import CheckRequest
+from simharness.consistency.script import CheckRequest
 from simharness.services.shared.world_requests import (
     AwaitEndOfWork,
     BeginExample,

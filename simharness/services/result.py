@@ -5,17 +5,17 @@ from typing import Any
 
 import msgspec
 
+from simharness.consistency.findings.distinct_findings import format_findings
+from simharness.consistency.findings.finding import Finding
+from simharness.consistency.trial_list import (
+    LIMITS_OF_EVERY_CHECK,
+    trials_of,
+)
 from simharness.processes.shared.service_events import is_test_event
 from simharness.search.failures import Failure
 from simharness.search.options import Options
 from simharness.search.result import MAX_LIST_SECONDS, ListProgress, SavedReport, SearchResult
 from simharness.search.result_record import ListSummary, ResultRecord
-from simharness.services.consistency.findings.distinct_findings import format_findings
-from simharness.services.consistency.findings.finding import Finding
-from simharness.services.consistency.trial_list import (
-    LIMITS_OF_EVERY_CHECK,
-    trials_of,
-)
 from simharness.services.fault_coverage import fault_coverage, not_tried
 from simharness.services.faults.fault_list import EntryStatus, FaultList
 from simharness.services.search_page import draw_search

@@ -22,6 +22,8 @@ from typing import Any
 
 import pytest
 
+from simharness.consistency.script import CHECK
+from simharness.consistency.trial_list import CheckFindings
 from simharness.processes.shared.service_events import (
     FAULTS_BEGAN,
     LEADER_NAMED,
@@ -30,8 +32,6 @@ from simharness.processes.shared.service_events import (
     Rejection,
 )
 from simharness.search.coverage.goals import EFFECT, INJECTED, LEADER, WORK, Goal, GoalKind, Goals
-from simharness.services.consistency.script import CHECK
-from simharness.services.consistency.trial_list import CheckFindings
 from simharness.services.coverage import blocks_of, goals_of_reads
 from simharness.services.faults.planned_example import PlannedExample
 from simharness.services.goals import CheckGoal

@@ -8,12 +8,12 @@ has a row per request, with a cell for each entry. `search_page.html` holds the 
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
+from simharness.consistency.findings.finding import Finding
+from simharness.consistency.trial_list import TrialList, trials_of
 from simharness.report.html.templating import render, template_beside
 from simharness.search.failures import Failure
 from simharness.search.result import SearchResult
 from simharness.search.result_record import ResultRecord, SearchVerdict
-from simharness.services.consistency.findings.finding import Finding
-from simharness.services.consistency.trial_list import TrialList, trials_of
 from simharness.services.faults.fault_list import Entry, EntryStatus, FaultList
 
 _MEANINGS: Final = {

@@ -8,6 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.consistency.planner import ServicePlanner
+from simharness.consistency.trial_list import CheckFindings, FindingsWithCheck, ListedTrial, trials_of
 from simharness.processes.faults.delays import Stall
 from simharness.processes.shared.interactions import (
     INTERACTION,
@@ -20,8 +22,6 @@ from simharness.search import session_options
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.failures import Failure, PropertyFailedError
 from simharness.search.options import DEV, FIX, Options
-from simharness.services.consistency.planner import ServicePlanner
-from simharness.services.consistency.trial_list import CheckFindings, FindingsWithCheck, ListedTrial, trials_of
 from simharness.services.fault_coverage import not_tried
 from simharness.services.faults.fault_list import EntryStatus, FaultList
 from simharness.services.faults.fault_variant import FaultVariant

@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from simharness.consistency.planner import ServicePlanner
+from simharness.consistency.trial_list import CheckFindings, FindingsWithCheck, ListedTrial
 from simharness.pytest_plugin.summary import totals
 from simharness.search.options import Options
 from simharness.search.result import SearchResult
-from simharness.services.consistency.planner import ServicePlanner
-from simharness.services.consistency.trial_list import CheckFindings, FindingsWithCheck, ListedTrial
 from simharness.services.fault_coverage import fault_coverage
 from simharness.services.faults.fault_list import EntryStatus, FaultList
 from simharness.services.faults.history import History, PastEntry, SearchLog

@@ -7,6 +7,8 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from simharness.consistency.conductor import TrialConductor
+from simharness.consistency.serial_runs import Prepared, SerialRuns
 from simharness.processes.executable.tracer_process import TracerProcess
 from simharness.processes.tracer.shared.protocol import Boot
 from simharness.search import judge_run, session_options
@@ -15,8 +17,6 @@ from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.judge_run import judge_example, run_example
 from simharness.search.options import CI, Options
 from simharness.search.result import SearchResult
-from simharness.services.consistency.conductor import TrialConductor
-from simharness.services.consistency.serial_runs import Prepared, SerialRuns
 from simharness.services.fault_coverage import fault_coverage
 from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.engine.execution import DEFAULT_LIMITS

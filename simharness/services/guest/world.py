@@ -20,6 +20,7 @@ from subprocess import CalledProcessError, CompletedProcess
 from types import AsyncGeneratorType, GeneratorType, TracebackType
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar, Unpack
 
+from simharness.consistency.script import IsCutOff
 from simharness.processes.faults.delays import Stall
 from simharness.processes.guest.outage_errors import (
     asks_for_retry,
@@ -33,7 +34,6 @@ from simharness.processes.shared.service_events import (
     FAULTS_BEGAN,
     TEST_PEER,
 )
-from simharness.services.consistency.script import IsCutOff
 from simharness.services.guest.attempts import Attempts, NoResults, gather_all, is_pending
 from simharness.services.guest.custom_faults import CustomFaults
 from simharness.services.guest.failed_attempts import is_permanent, record_poll, record_retry
@@ -76,8 +76,8 @@ from simharness.support.errors import ArgumentError
 from simharness.support.units import NS_PER_S
 
 if TYPE_CHECKING:
+    from simharness.consistency.guest.block import ConsistencyBlock
     from simharness.search.faults.kinds import AfterEvents, FaultOptions
-    from simharness.services.guest.consistency.block import ConsistencyBlock
 
 _T = TypeVar("_T")
 _P = ParamSpec("_P")
@@ -479,7 +479,7 @@ class World:
             >>> with world.check_consistency(ignore=["audit_log"]):
             ...     urlopen("http://api:8000/?add_to_cart=mug")
         """
-        from simharness.services.guest.consistency import block  # noqa: PLC0415  # only the test peer needs it
+        from simharness.consistency.guest import block  # noqa: PLC0415  # only the test peer needs it
 
         if self._inputs is None:
             block.refuse("all examples share `prepare`; move the block to the test function")

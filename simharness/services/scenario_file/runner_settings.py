@@ -23,7 +23,7 @@ _RUNNER_IMPORTS: Final = (
 
 A template does not follow the imports of an installed program, so `preload` has to list them.
 """
-_CONSISTENCY_BLOCK: Final = "simharness.services.guest.consistency.block"
+_CONSISTENCY_BLOCK: Final = "simharness.consistency.guest.block"
 
 
 def is_test_peer(peer_id: str, kind: str) -> bool:

@@ -1,4 +1,4 @@
-"""`world.check_consistency` from end to end, on the application in `tests/services/consistency/bank`."""
+"""`world.check_consistency` from end to end, on the application in `tests/consistency/bank`."""
 
 import json
 import shutil
@@ -11,7 +11,7 @@ import pytest
 from tests.processes.executable.support import needs
 
 pytestmark = pytest.mark.slow
-BANK = Path(__file__).parents[2] / "services" / "consistency" / "bank"
+BANK = Path(__file__).parents[2] / "consistency" / "bank"
 LOST_UPDATE = "POST /lost_update twice: accounts.balance"
 
 

@@ -4,8 +4,8 @@ import time
 
 import simharness as sim
 from simharness.processes.shared.table_changes import TableChanges
-from simharness.services.guest.consistency.server_state import server_readers
-from simharness.services.guest.consistency.sql_clients import MariadbClient, PostgresClient, SqlError
+from simharness.consistency.guest.server_state import server_readers
+from simharness.consistency.guest.sql_clients import MariadbClient, PostgresClient, SqlError
 
 POSTGRES = sim.system(db=sim.postgres("idle_session_timeout=25s", database="shop"))
 MARIADB = sim.system(db=sim.mariadb("wait_timeout=25", user="root", password="it's secret", database="shop"))

@@ -5,7 +5,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 import simharness as sim
-from simharness.services.guest.consistency.sqlite_state import sqlite_readers
+from simharness.consistency.guest.sqlite_state import sqlite_readers
 
 SYSTEM = sim.system(
     writer=sim.service(commands={"save": "echo 42 > saved/last"}, volumes=["saved"]),

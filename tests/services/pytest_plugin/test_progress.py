@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from simharness.consistency.trial_list import ListedTrial, ListWithTrials, TrialList
 from simharness.processes.shared.interactions import Site
 from simharness.pytest_plugin import pace, status_line
 from simharness.pytest_plugin.progress import TerminalObserver
@@ -12,7 +13,6 @@ from simharness.search.coverage.hits import KindHits
 from simharness.search.options import Options
 from simharness.search.record_builder import record_of
 from simharness.search.session_options import Session
-from simharness.services.consistency.trial_list import ListedTrial, ListWithTrials, TrialList
 from simharness.services.faults.fault_list import Entry
 from simharness.services.faults.fault_variant import FaultVariant
 from simharness.services.result import ServiceResult

@@ -96,7 +96,7 @@ def stopwatch(self, seconds):
 TerminalObserver.stopwatch = stopwatch
 """
 _INTERRUPT_DIAGNOSIS = """
-from simharness.services.consistency.findings import distinct_findings
+from simharness.consistency.findings import distinct_findings
 
 def diagnose(failure, kinds):
     raise KeyboardInterrupt
