@@ -1,4 +1,4 @@
-"""The engine's side of `world.check_consistency`. Start with `trial_listing.py`.
+"""`world.check_consistency`, as a plugin on `services/`. Start with `trial_listing.py`.
 
 The application is its own specification: what concurrent or faulted requests leave behind must also
 be possible without concurrency and faults. There are three kinds of runs:
@@ -12,4 +12,6 @@ be possible without concurrency and faults. There are three kinds of runs:
 `differences.py` compares the states, apart from the noise that `masks.py` has learned, `renaming.py`
 compares their ids and tokens, and `answers.py` the HTTP answers.
 A request is identified by its *position* in the block, counting from 1.
+
+`extension.py` lists where the package plugs in. The table `[test.consistency]` is in `services/shared/service_table.py`.
 """

@@ -1,7 +1,4 @@
-"""Connect service tests to the simulator.
-
-A scenario with a `[test]` table needs a *driver* to supervise its peers. The simulator reaches
-`driver_for` through `driver_kind.py`.
+"""Build the drivers for the runs of a consistency check. The simulator reaches `driver_for` through `driver_kind.py`.
 
 A *trial* is one run of a consistency check, in which requests race or suffer a fault. A
 `TrialConductor` compares the resulting state with *serial runs*, which send the same requests one
@@ -33,7 +30,7 @@ def driver_for(scenario: Scenario, kinds: KindRegistry, limits: Limits, root: Re
     if trial is not None:
         conductor, faults = prepare(serial_runs(scenario, kinds, limits), trial)
         scenario = replace(scenario, triggered=(*scenario.triggered, *faults))
-    return Orchestrator(scenario, root or RedrawnRoot(scenario.seed), conductor)
+    return Orchestrator(scenario, root, conductor)
 
 
 def serial_runs(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> SerialRuns:
@@ -41,7 +38,7 @@ def serial_runs(scenario: Scenario, kinds: KindRegistry, limits: Limits) -> Seri
 
     def run_with(serial: Scenario, conductor: TrialConductor) -> Sequence[Record]:
         sink = MemorySink()
-        driver = Orchestrator(serial, RedrawnRoot(serial.seed), conductor)
+        driver = Orchestrator(serial, None, conductor)
         engine_for(serial, kinds, sink, limits=limits, driver=driver).run()
         return sink.records
 

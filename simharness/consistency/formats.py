@@ -5,7 +5,7 @@ of the requests concurrently, or one request under a fault. The resulting state 
 possible in a *serial run*, which sends the requests one at a time without faults. Otherwise the
 trial reports an `Inconsistency`.
 
-The table of a trial is in `shared/service_table.py`. Field names here are part of the file formats.
+The table of a trial is in `services/shared/service_table.py`. Field names here are part of the file formats.
 """
 
 from typing import Final

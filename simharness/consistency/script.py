@@ -14,8 +14,6 @@ import msgspec
 from simharness.consistency.formats import NO_ANSWER, Inconsistency
 from simharness.services.shared.world_requests import WorldCall
 
-CHECK: Final = "world.check_consistency"
-"""The name of the check in error messages."""
 RETRY_PAUSES: Final = (1, 2, 4, 8, 16, 32)
 """Seconds between retries. Every pooled connection may fail once, and a lock taken by the first
 attempt may have to expire."""
@@ -151,6 +149,3 @@ class StateReply(msgspec.Struct, frozen=True, kw_only=True):
     inconsistency: Inconsistency | None = None
     stuck_request: str | None = None
     """The name of a request that failed in every retry, although the state is right."""
-
-
-CheckRequest = BeginCheck | IsCutOff | EndCheck | GetPrelude | GetScript | ReportState

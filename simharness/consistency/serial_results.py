@@ -28,7 +28,6 @@ from simharness.consistency.observation import Observation, StateRead
 from simharness.consistency.oracle import Allowed, Cell, Oracle
 from simharness.consistency.order import Order, Variation
 from simharness.consistency.script import (
-    CHECK,
     RETRY_PAUSES,
     Pacing,
     is_failure,
@@ -40,6 +39,7 @@ from simharness.consistency.states import new_ids
 from simharness.processes.protocols import http
 from simharness.processes.shared.table_changes import State
 from simharness.services.shared.service_table import ConsistencyTrial
+from simharness.services.shared.world_requests import CHECK
 from simharness.support.errors import ArgumentError
 
 

@@ -14,6 +14,7 @@ from typing import Final
 import msgspec
 
 from simharness.consistency.formats import Difference
+from simharness.consistency.serial_run_cache import SerialRunCache
 from simharness.services.faults.fault_list import FaultList
 from simharness.services.faults.planned_example import Findings
 from simharness.services.shared.service_table import ConsistencyTrial
@@ -212,6 +213,8 @@ class FindingsWithCheck(Findings, kw_only=True, omit_defaults=True):
     """The findings of an example that has run a consistency check."""
 
     check: CheckFindings
+    serial_runs: SerialRunCache = msgspec.field(default_factory=SerialRunCache)
+    """The serial runs that its job has added to the cache."""
 
 
 def check_in(findings: Findings) -> CheckFindings | None:

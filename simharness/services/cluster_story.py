@@ -14,7 +14,7 @@ from simharness.processes.shared.service_events import FAULTS_BEGAN, LEADER_NAME
 from simharness.report.story.failure_history import HistoryRow, Section
 from simharness.report.story.fault_spans import FaultSpan
 from simharness.report.story.run_report import FailedCheck, RunReport
-from simharness.report.story.run_story import Period, distance_from
+from simharness.report.story.run_story import Period, Story, distance_from
 from simharness.report.story.states import SampledStates
 from simharness.services.member_periods import action_endings, action_periods, status_periods
 from simharness.services.server_logs import rank_log_lines
@@ -22,6 +22,7 @@ from simharness.services.shared.operator_faults import OperatorAction
 from simharness.services.shared.service_table import table_of
 from simharness.simulator.checks.histories.operations import EVENT
 from simharness.simulator.hosts.external import STATUS_EVENT, WORKLOAD_FAILED
+from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import seconds
 
 _MAX_LOG_LINES: Final = 30
@@ -190,3 +191,8 @@ def _leaderships(run: RunReport) -> list[Leadership]:
 
 def _of_group(group: str) -> str:
     return f" of group {group}" if group else ""
+
+
+def choose_story(_scenario: Scenario) -> type[Story]:
+    """Implement the hook `story`."""
+    return ClusterStory

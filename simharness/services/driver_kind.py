@@ -1,5 +1,7 @@
 """Connect the table `[test]` to the core; see `DriverKind`. `simharness check` loads this module, so it imports little."""
 
+# ruff: noqa: D102  # `DriverKind` documents the methods
+
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
@@ -8,8 +10,8 @@ import msgspec
 from simharness.processes.faults.delays import Stall
 from simharness.processes.shared.interactions import Site, site_of
 from simharness.processes.shared.service_events import FAULTS_BEGAN, TEST_PEER, TEST_REJECTED, Rejection
+from simharness.search.coverage.goals import GoalKind
 from simharness.services.faults.fault_blocks import forbidden_faults
-from simharness.services.goals import GOAL_MESSAGES
 from simharness.services.scenario_file.reader import complete_test_peer, read_test
 from simharness.services.scenario_file.runner_settings import is_test_peer, without_runner
 from simharness.services.shared.service_table import ServiceTestDecl, table_of
@@ -37,16 +39,26 @@ _REJECTION_NOTES: Final[Mapping[str, str]] = {
     Rejection.OTHER_PEERS: "the system of the test now has other peers than the file: {}",
     Rejection.OTHER_PARAMETERS: "the test function now has other parameters than the file: {}",
 }
+_GOAL_MESSAGES: Final[Mapping[str, str]] = {
+    GoalKind.READ: "the test reads the events {}, which occur in no example. Use `world.never` if they must never occur",
+    GoalKind.INJECTED: "no fault was injected in any example. Put more of the work inside `world.faults`, or run more examples",
+    GoalKind.WORK: (
+        "no `world.faults` block had work in any example: the services that it may hit had no request, "
+        "and changed no file. So no fault tested anything. Move the work into the block"
+    ),
+}
 _PERIODS: Final = {FAULTS_BEGAN: "`world.faults` block"}
 
 
-class _ServiceDriverKind(DriverKind):
+class ServiceDriverKind(DriverKind):
+    """The table `[test]` of a service test. A plugin may subclass this to give runs its own `Conductor`."""
+
     Table = ServiceTestDecl
     Site = Site
     peer = TEST_PEER
     rejection_event = TEST_REJECTED
     rejection_notes = _REJECTION_NOTES
-    goal_messages = GOAL_MESSAGES
+    goal_messages = _GOAL_MESSAGES
     periods = _PERIODS
 
     peer_config = staticmethod(complete_test_peer)
@@ -67,9 +79,10 @@ class _ServiceDriverKind(DriverKind):
         return table, tuple(peers)
 
     def new(self, scenario: Scenario, kinds: KindRegistry, limits: "Limits", root: "RedrawnRoot | None") -> Driver:
-        from simharness.consistency.driver import driver_for  # noqa: PLC0415  # slow to import
+        from simharness.services.orchestrator import orchestrator  # noqa: PLC0415  # slow to import
 
-        return driver_for(scenario, kinds, limits, root)
+        del kinds, limits
+        return orchestrator.Orchestrator(scenario, root, orchestrator.Conductor())
 
     def groups(self, scenario: Scenario) -> Mapping[str, str]:
         return table_of(scenario).service_by_peer()
@@ -104,7 +117,7 @@ class _ServiceDriverKind(DriverKind):
         return tuple(dict.fromkeys(sites))
 
 
-DRIVER_KIND: Final = _ServiceDriverKind()
+DRIVER_KIND: Final = ServiceDriverKind()
 
 
 def _without_empty(table: dict[str, Any]) -> dict[str, Any]:

@@ -12,7 +12,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from simharness.consistency.conductor import TrialConductor
 from simharness.processes.executable.kind import KIND
 from simharness.processes.executable.stopped_run import stopped_run
 from simharness.processes.report.program_report import failure_title
@@ -30,7 +29,7 @@ from simharness.services.server_logs import new_log_lines
 from simharness.services.shared.service_table import table_of
 from simharness.simulator.hosts.external import PROGRAM_FAILED, WORKLOAD_FAILED
 from simharness.simulator.hosts.kind import KindRegistry
-from simharness.simulator.rng.streams import RedrawnRoot
+from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.run import MemorySink, engine_for, simulate
 from simharness.simulator.scenario.checks import Trace
 from simharness.simulator.scenario.scenario import Scenario, faults_of
@@ -80,7 +79,9 @@ def _try_limit(scenario: Scenario, limit: str, failure: Failure, kinds: KindRegi
     """Repeat a run with a higher limit for its recovery, such as `recovery_seconds=120`, and say how it ends."""
     announce(f"repeating the failure with {limit}")
     longer = replace(scenario, duration_ns=scenario.duration_ns * _DURATION_FACTOR)
-    driver = Orchestrator(longer, RedrawnRoot(longer.seed), TrialConductor(), raised_limit=limit.partition("=")[0])
+    driver = driver_kind().new(longer, kinds, failure.limits, None)
+    assert isinstance(driver, Orchestrator)
+    driver.raised_limit = limit.partition("=")[0]
     sink = MemorySink()
     with using_snapshots():
         engine_for(longer, kinds, sink, limits=failure.limits, driver=driver).run()

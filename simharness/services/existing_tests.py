@@ -158,7 +158,7 @@ def _make_searchable(test: ExistingTest, check: Callable[[Run, EventsByKind], Ev
         name=name,
         settings=OwnSettings(values={"max_examples": DEFAULT_EXAMPLES}),
         runtime=str(runtime),
-        update_saved=partial(update_for_test, scenarios, {}, None),
+        update_saved=partial(update_for_test, scenarios, {}),
         function=name,
         system=test.system,
         scenarios=scenarios,

@@ -12,7 +12,7 @@ PLUGIN = Plugin(
         "coverage": "simharness.services.coverage:add_coverage",
         "examination": "simharness.services.examination:examine",
         "failure": "simharness.services.failure:refine_failure",
-        "story": "simharness.services.story:choose_story",
+        "story": "simharness.services.cluster_story:choose_story",
     },
     commands={
         "doctor": Subcommand(

@@ -1,4 +1,4 @@
-"""What a service test adds to a failure: its drawn settings, the finding of a consistency check, or remarks on stalls."""
+"""What a service test adds to a failure: its drawn settings, ways to look at a cluster, or remarks on stalls."""
 
 import ast
 import re
@@ -8,7 +8,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from simharness.consistency.findings.trial_failure import trial_failure
 from simharness.processes.faults.delays import Stall
 from simharness.processes.net.names import HostNames
 from simharness.processes.shared.program_events import NO_RETURN
@@ -38,7 +37,7 @@ def refine_failure(failure: Failure, run: FailedRun | None) -> Failure:
     if legend := _address_legend(failure):
         failure = replace(failure, notes=(*failure.notes, legend))
     if test.consistency is not None:
-        return trial_failure(failure, run)
+        return failure  # the hook of the consistency check follows
     if test.pytest is None:
         return failure if run is None else _with_ways_to_look(failure, run)
     name = ast.literal_eval(test.arguments[TEST_ARGUMENT])

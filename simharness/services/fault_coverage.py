@@ -6,14 +6,10 @@ could hit that run; see `fault_list.py`. `fault_coverage` reduces that list to c
 """
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
-from simharness.consistency.trial_list import (
-    ConsistencyCoverage,
-    trials_of,
-)
 from simharness.processes.outages import MAX_SHORT_NS
 from simharness.services.faults.fault_list import EntryStatus, FaultList
 from simharness.services.faults.fault_variant import FaultVariant
@@ -58,7 +54,8 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
     """The examples that began from the snapshot of an earlier one."""
     processes: int = 1
     """The processes that have run examples, with pytest's own."""
-    consistency: ConsistencyCoverage | None = None
+    consistency: Any = None
+    """Only the subclass of the consistency check sets this, but `--sim-json` always has the field."""
     tried_earlier: int = 0
     """The faults or trials that only earlier searches have tried."""
     never_tried: int = 0
@@ -71,7 +68,7 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
 
     def lines(self, option: str = "--sim-all-faults") -> list[str]:
         """Return the summary. `option` is the command-line option to suggest for trying more faults, if any."""
-        headline, *details = self.consistency.lines(option) if self.consistency else self._fault_lines(option)
+        headline, *details = self._list_lines(option)
         if self.tried_earlier:
             earlier = f"Earlier searches tried {self.tried_earlier} more, perhaps with other code."
             if self.never_tried:
@@ -86,7 +83,7 @@ class FaultCoverage(msgspec.Struct, frozen=True, kw_only=True):
         failover = f"A failover took about {self.failover_ms} ms" if self.failover_ms else "No failover was measured"
         return f"The workload ran {plans}. {failover}."
 
-    def _fault_lines(self, option: str) -> list[str]:
+    def _list_lines(self, option: str) -> list[str]:
         examples = counted(self.examples, "example")
         if not self.single_faults:
             reason = (
@@ -170,7 +167,6 @@ def fault_coverage(fault_list: FaultList) -> FaultCoverage:
         has_lines=any(entry.variant is FaultVariant.STALLS for entry in fault_list.entries),
         copies=fault_list.copies,
         processes=fault_list.processes,
-        consistency=trials.coverage() if (trials := trials_of(fault_list)) else None,
         tried_earlier=fault_list.history.count_tried_only_earlier(fault_list.log),
         never_tried=fault_list.history.count_never_tried(fault_list.log),
         workload_plans=fault_list.workload_plans,
@@ -182,8 +178,6 @@ def fault_coverage(fault_list: FaultList) -> FaultCoverage:
 
 def not_tried(fault_list: FaultList) -> Iterator[str]:
     """Yield a phrase for each gap in the search, with any option that would close it in parentheses."""
-    if trials := trials_of(fault_list):
-        yield from trials.gaps
     yield from fault_list.reach.gaps()
     yield from _untried_variants(fault_list)
     yield from _untried_power_losses(fault_list)

@@ -21,7 +21,6 @@ from collections.abc import Mapping
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from simharness.consistency.accepted_file import AcceptedFindings
 from simharness.processes.shared.interactions import site_of
 from simharness.search import session_options
 from simharness.search.draws._hypothesis import decode_choices
@@ -46,7 +45,6 @@ from simharness.simulator.scenario_files.loader import loads
 def update_for_test(
     scenarios: st.SearchStrategy[Scenario],
     drawn: Mapping[str, st.SearchStrategy[str]],
-    accepted: AcceptedFindings | None,
     saved: Scenario,
     provenance: Provenance | None,
     *,
@@ -57,7 +55,6 @@ def update_for_test(
     Args:
         scenarios: The current test's scenarios, without faults.
         drawn: For each drawn argument, a strategy for its value as Python source.
-        accepted: The findings that are accepted now.
         saved: The scenario that failed.
         provenance: Holds the Hypothesis choices that produced `saved`, if they were stored.
         settings: Draws the settings of the current services.
@@ -74,7 +71,6 @@ def update_for_test(
         saved_settings = provenance.settings if provenance else ()
         current = settings.apply(current, {key: decode_choices(word) or () for key, word in saved_settings})
 
-    trial = table_of(saved).consistency
     arguments = table_of(current).arguments | _still_drawable(table_of(saved).arguments, drawn, choices)
     test = replace(
         table_of(current),
@@ -82,7 +78,7 @@ def update_for_test(
         latency_ns=table_of(saved).latency_ns,
         arguments=arguments,
         workload=table_of(saved).workload,
-        consistency=accepted.applied_to(trial) if trial and accepted else trial,
+        consistency=table_of(saved).consistency,
     )
 
     scenario = _retarget_faults(saved, table_of(saved), test)

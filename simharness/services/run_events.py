@@ -22,8 +22,6 @@ from typing import Any
 
 import pytest
 
-from simharness.consistency.script import CHECK
-from simharness.consistency.trial_list import CheckFindings
 from simharness.processes.shared.service_events import (
     FAULTS_BEGAN,
     LEADER_NAMED,
@@ -33,9 +31,8 @@ from simharness.processes.shared.service_events import (
 )
 from simharness.search.coverage.goals import EFFECT, INJECTED, LEADER, WORK, Goal, GoalKind, Goals
 from simharness.services.coverage import blocks_of, goals_of_reads
-from simharness.services.faults.planned_example import PlannedExample
-from simharness.services.goals import CheckGoal
 from simharness.services.runtime import NeedsExecutablesError
+from simharness.services.shared.world_requests import CHECK
 from simharness.services.system.definitions import ServiceTest
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.run import Run
@@ -108,27 +105,6 @@ def raise_if_test_must_stop(name: str, event: Mapping[str, Any]) -> None:
 def checker_note_of(event: Mapping[str, Any]) -> str:
     """Return why a checker had nothing to judge, or an empty string if a `TestRejected` event has another cause."""
     return event["reason"] if Rejection(event["cause"]) is Rejection.NOTHING_TO_JUDGE else ""
-
-
-def goals_of_check(findings: CheckFindings, planned: PlannedExample) -> Goals:
-    """Map the goals of a consistency check to whether this example reached them.
-
-    Each server must handle two requests at once, each request that should write must do so, and
-    the check must run a *trial*: an example in which requests race or suffer a fault.
-    """
-    goals = {Goal(CheckGoal.OVERLAP, server): overlaps for server, overlaps in findings.overlaps.items()}
-    goals |= {Goal(CheckGoal.REQUEST, request): False for request in findings.without_effect}
-    trial = planned.consistency
-    if trial is not None:
-        goals[Goal(CheckGoal.STATE)] = findings.changes_state
-        goals[Goal(CheckGoal.TRIAL)] = trial.is_race or trial.fault is not None
-    elif findings.trials:
-        # This example only recorded the requests. The trials that it listed will show what they change.
-        goals[Goal(CheckGoal.TRIAL)] = False
-    else:
-        # No trial will follow, so this example must report whether the state changed.
-        goals[Goal(CheckGoal.STATE)] = findings.changes_state
-    return goals
 
 
 def goals_of_faults(run: Run, events: EventsByKind, *, needs_effect: bool) -> Goals:

@@ -5,17 +5,16 @@ request that it sees. Each later run (an "example") tries some entries of that f
 has a row per request, with a cell for each entry. `search_page.html` holds the markup.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
-from simharness.consistency.findings.finding import Finding
-from simharness.consistency.trial_list import TrialList, trials_of
 from simharness.report.html.templating import render, template_beside
 from simharness.search.failures import Failure
 from simharness.search.result import SearchResult
 from simharness.search.result_record import ResultRecord, SearchVerdict
 from simharness.services.faults.fault_list import Entry, EntryStatus, FaultList
 
+SEARCH_TEMPLATE: Final = template_beside(__file__)
 _MEANINGS: Final = {
     SearchVerdict.PASS: "No example failed.",
     SearchVerdict.FAIL: "",  # the headline of the failure follows
@@ -55,40 +54,23 @@ def cell_of(entry: Entry, stats: SearchResult) -> Cell:
     return Cell("inconclusive", f"{label}: hidden by", failures)
 
 
-def trial_cells(trial_list: TrialList | None, stats: SearchResult) -> dict[str, list[Cell]]:
-    """Return a cell for each trial (run) of `check_consistency`, grouped by the requests under test."""
-    if trial_list is None:
-        return {}
-    cells: dict[str, list[Cell]] = {}
-    for index, entry in enumerate(trial_list.trials):
-        example = trial_list.examples.get(index)
-        if example is None:
-            cell = Cell("none", f"{entry.description}: not tried")
-        elif example not in stats.failed_examples:
-            cell = Cell("pass", f"{entry.description}: passed")
-        else:
-            number = stats.failed_examples[example]
-            failures = (stats.failures[number],) if number in stats.failures else ()
-            cell = Cell("fail", f"{entry.description}: failure", failures)
-        cells.setdefault(entry.title, []).append(cell)
-    return cells
-
-
 def draw_search(
     record: ResultRecord,
     stats: SearchResult,
     fault_list: FaultList,
-    findings: Mapping[int, Finding],
     link_to: Callable[[Failure], str],
+    template: str = SEARCH_TEMPLATE,
+    **values: object,
 ) -> str:
     """Return the page of a search.
 
     Args:
         record: Its verdict, and what the terminal says about it.
         stats: Its failures.
-        fault_list: The faults or trials that it has listed.
-        findings: The failed trials with the same cause, by the number of their first failure.
+        fault_list: The faults that it has listed.
         link_to: Returns the address of the page of a failure.
+        template: `SEARCH_TEMPLATE`, or a template that extends it.
+        values: What such a template needs in addition.
     """
     rows = []
     for (site, nth), entries in fault_list.by_request().items():
@@ -97,13 +79,12 @@ def draw_search(
             cells_by_site_type.setdefault(entry.site.type, []).append(cell_of(entry, stats))
         rows.append((site, nth, entries[0].is_write, cells_by_site_type))
     return render(
-        template_beside(__file__),
+        template,
         title=record.name,
         record=record,
         meaning=_MEANINGS[record.verdict],
         failures=stats.ranked_failures(),
-        findings=findings,
         rows=rows,
-        trials=trial_cells(trials_of(fault_list), stats),
         link_to=link_to,
+        **values,
     )

@@ -7,12 +7,12 @@ from simharness.consistency.findings import diagnosis
 from simharness.consistency.findings.distinct_findings import DistinctFindings
 from simharness.consistency.findings.trial_failure import TrialFailure
 from simharness.consistency.formats import Difference
+from simharness.consistency.result import ResultWithCheck
 from simharness.pytest_plugin import reports
 from simharness.search import distinct_failures
 from simharness.search.failure_paths import folder
 from simharness.search.options import Options
 from simharness.search.session_options import Session
-from simharness.services.result import ServiceResult
 from simharness.support.errors import OutsideError
 from tests.processes.running import scenario_of
 
@@ -26,7 +26,7 @@ def failures(monkeypatch):
 
     monkeypatch.setattr(diagnosis, "from_recording", disturbed)
     session = Session(Options())
-    result = ServiceResult("p")
+    result = ResultWithCheck("p")
     session.begin_result(result)
     return DistinctFindings(session, "p", result.findings)
 

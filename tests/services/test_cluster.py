@@ -88,7 +88,7 @@ def test_a_worker_that_is_killed_in_mid_search_changes_no_result(
 
         monkeypatch.setattr(WorkerPool, "submit", send_and_kill)
         assert search_for_the_bug(session) == on_one_core
-    assert set(from_workers) == {"ExampleJob", "_CandidateJob"}
+    assert set(from_workers) == {"JobWithCheck", "_CandidateJob"}
     assert ["Its examples run elsewhere" in warning for warning in warnings] == [True]
 
 

@@ -50,7 +50,7 @@ def test_two_cores_find_and_shrink_what_one_does(from_workers: list[str], monkey
             stats = session.stats("sells_two_seats")
         results.append((emit(raised.value.failure.scenario), stats.rows, stats.counters, stats.fault_list.entries))
     assert results[0] == results[1]
-    assert set(from_workers) == {"ExampleJob", "_CandidateJob"}
+    assert set(from_workers) == {"JobWithCheck", "_CandidateJob"}
 
 
 @pytest.mark.slow

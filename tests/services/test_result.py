@@ -17,7 +17,7 @@ from tests.stateful.toy import StreamKind
 
 
 def page_of(result: SearchResult) -> str:
-    return draw_search(record(result), result, FaultList(), {}, str)
+    return draw_search(record(result), result, FaultList(), str)
 
 
 def test_the_page_says_first_why_a_search_is_inconclusive() -> None:

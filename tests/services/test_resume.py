@@ -7,11 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from simharness.consistency.planner import ServicePlanner
+from simharness.consistency.result import coverage_with_trials
 from simharness.consistency.trial_list import CheckFindings, FindingsWithCheck, ListedTrial
 from simharness.pytest_plugin.summary import totals
 from simharness.search.options import Options
 from simharness.search.result import SearchResult
-from simharness.services.fault_coverage import fault_coverage
 from simharness.services.faults.fault_list import EntryStatus, FaultList
 from simharness.services.faults.history import History, PastEntry, SearchLog
 from simharness.services.faults.planned_example import Findings, PlannedExample
@@ -56,8 +56,8 @@ def test_short_searches_finish_a_fault_list_and_begin_again() -> None:
     tried = [tried_indexes(fault_list) for fault_list in lists]
     assert set().union(*tried[:10]) == set(range(20))
     assert tried[10] == tried[0]
-    assert fault_coverage(lists[2]).lines()[1].endswith("That leaves 14 for the next searches.")
-    assert fault_coverage(lists[9]).lines() == [
+    assert coverage_with_trials(lists[2]).lines()[1].endswith("That leaves 14 for the next searches.")
+    assert coverage_with_trials(lists[9]).lines() == [
         "3 examples. Tried 2 of 20 single faults in one run, and 2 of 10 writes at least once.",
         "Earlier searches tried 18 more, perhaps with other code.",
         "To try the other 18, use --sim-all-faults.",
@@ -114,7 +114,7 @@ def test_each_search_runs_a_new_trial_until_none_is_left(examples: int) -> None:
         trials = set(trials_in(finished))
         assert trials & untried or not untried
         untried -= trials
-        coverage = fault_coverage(fault_list)
+        coverage = coverage_with_trials(fault_list)
         assert coverage.tried_earlier == len(trials_in(whole)) - len(untried) - len(trials)
         assert "all" not in coverage.lines(option="")[0]
     assert not untried
@@ -128,7 +128,7 @@ def test_untried_pairs_come_before_holds() -> None:
 
 def test_a_resumed_search_of_any_length_runs_the_whole_list() -> None:
     (first, _), (second, _) = searches(check_of(4), examples=1000, count=2)
-    assert fault_coverage(second).lines() == fault_coverage(first).lines()
+    assert coverage_with_trials(second).lines() == coverage_with_trials(first).lines()
 
 
 def test_a_trial_that_is_too_deep_does_not_block_the_others() -> None:
@@ -177,7 +177,7 @@ def test_the_summary_resumes_only_a_seed_that_has_resumed(seed: int, expected: b
 def test_ancestors_in_a_cycle_do_no_harm() -> None:
     history = History((PastEntry("a", 1, parent="b"), PastEntry("b", 1, parent="a")))
     fault_list, _ = search(check_of(2), 4, history)
-    assert fault_coverage(fault_list).tried_earlier == 0
+    assert coverage_with_trials(fault_list).tried_earlier == 0
 
 
 def run_session(path: Path, options: Options, tried: str) -> tuple[list[str], list[str]]:

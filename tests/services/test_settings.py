@@ -140,5 +140,5 @@ def test_a_failure_names_the_setting_that_it_needs_and_keeps_it_as_a_known_failu
     test = cases.fails_above_ten.service_test
     settings = settings_of(test, runtime_of(test))
     provenance = failure.discovery.provenance
-    updated = update_for_test(scenarios_of(test, {}), {}, None, failure.scenario, provenance, settings=settings)
+    updated = update_for_test(scenarios_of(test, {}), {}, failure.scenario, provenance, settings=settings)
     assert updated.peers[0].kind_config["env"] == {"LIMIT": "11"}

@@ -11,7 +11,7 @@ from simharness.consistency.formats import Difference, Inconsistency
 from simharness.processes.shared.service_events import INCONSISTENCY
 from simharness.search.failures import Failure
 from simharness.search.verdict_failure import FailedRun, events_of_kind, raised_in
-from simharness.services.shared.service_table import table_of
+from simharness.services.shared.service_table import table_of, trial_of
 from simharness.simulator.engine.records import Record
 from simharness.simulator.hosts.external import PROGRAM_FAILED
 
@@ -32,11 +32,13 @@ class TrialFailure(Failure, frozen=True, kw_only=True):
         return True
 
 
-def trial_failure(failure: Failure, run: FailedRun | None) -> TrialFailure:
-    """Add to the failure of a trial what the check has found.
+def refine_failure(failure: Failure, run: FailedRun | None) -> Failure:
+    """Implement the hook `failure`: add to the failure of a trial what the check has found.
 
-    The driver's hook runs last, so a finding replaces the headline and the evidence that `processes` has given.
+    This hook runs last, so a finding replaces the headline and the evidence that `processes` has given.
     """
+    if trial_of(failure.scenario) is None:
+        return failure
     trial = TrialFailure(**asdict(failure))
     if run is None:
         return trial

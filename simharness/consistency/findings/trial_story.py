@@ -11,11 +11,12 @@ from simharness.consistency.findings.trial_report import TrialReport
 from simharness.report.html.templating import template_beside
 from simharness.report.story.failure_history import History
 from simharness.report.story.run_report import FailedCheck
-from simharness.report.story.run_story import PageTemplate
+from simharness.report.story.run_story import PageTemplate, Story
 from simharness.report.story.states import SampledStates
 from simharness.search.failures import Failure
 from simharness.services.cluster_story import ClusterStory
 from simharness.services.shared.service_table import trial_of
+from simharness.simulator.scenario.scenario import Scenario
 
 _MARGIN_NS: Final = 20_000_000
 
@@ -58,3 +59,8 @@ class TrialStory(ClusterStory):
         """Put the report of the trial at the top."""
         parent = super().page_template()
         return PageTemplate(template_beside(__file__), {**parent.values, "parent": parent.name})
+
+
+def choose_story(scenario: Scenario) -> type[Story]:
+    """Implement the hook `story`."""
+    return ClusterStory if trial_of(scenario) is None else TrialStory

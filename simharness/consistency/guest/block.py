@@ -22,7 +22,6 @@ from simharness.consistency.guest.server_state import server_readers
 from simharness.consistency.guest.sql_clients import SqlError
 from simharness.consistency.guest.sqlite_state import sqlite_readers
 from simharness.consistency.script import (
-    CHECK,
     RETRY_PAUSES,
     BeginCheck,
     CheckOptions,
@@ -45,7 +44,8 @@ from simharness.processes.shared.service_events import CHECK_BEGAN, FAULTS_ENDED
 from simharness.processes.shared.table_changes import OBSERVED, StateReader, read_changes
 from simharness.services.guest.peer_channel import call, record, record_return
 from simharness.services.guest.rejections import refuse_check
-from simharness.services.shared.world_requests import GetFaultTimeLeft
+from simharness.services.guest.world import CheckBlock
+from simharness.services.shared.world_requests import CHECK, GetFaultTimeLeft
 from simharness.services.system.definitions import ServiceSystem
 from simharness.support.errors import ArgumentError
 from simharness.support.units import NS_PER_MS, NS_PER_S
@@ -62,34 +62,35 @@ def _wait_for_the_end() -> NoReturn:
         sleep(ANSWER_SECONDS)
 
 
-def refuse(reason: str) -> NoReturn:
+def _refuse(reason: str) -> NoReturn:
     """End the search, because the check cannot work."""
     refuse_check(CHECK, reason)
 
 
-def options_of(system: ServiceSystem, observe: object, settle_seconds: int, **given: object) -> CheckOptions:
+def _options_of(system: ServiceSystem, observe: object, settle_seconds: int, given: dict[str, object]) -> CheckOptions:
     """Check the arguments of `World.check_consistency`."""
     if not (observe is None or callable(observe)):
-        refuse("`observe` must be a function; write `lambda: ...`")
+        _refuse("`observe` must be a function; write `lambda: ...`")
     if type(settle_seconds) is not int or not 0 < 2 * settle_seconds <= system.timeout_seconds:
-        refuse("`settle_seconds` must be a positive integer, at most half of the system's `timeout_seconds`")
+        _refuse("`settle_seconds` must be a positive integer, at most half of the system's `timeout_seconds`")
     servers = [name for name, service in system.services.items() if service.sql_login]
     derived = {"settle_ms": settle_seconds * 1_000, "observes": observe is not None, "sql_servers": servers}
     if not (given["races"] or given["faults"]):
-        refuse("it checks nothing with both `races=False` and `faults=False`")
+        _refuse("it checks nothing with both `races=False` and `faults=False`")
     try:
         return msgspec.convert(given | derived, CheckOptions)
     except msgspec.ValidationError:
-        refuse("`ignore` and `allow_no_effect` must be lists of strings, and `races` and `faults` True or False")
+        _refuse("`ignore` and `allow_no_effect` must be lists of strings, and `races` and `faults` True or False")
 
 
-class ConsistencyBlock:
+class ConsistencyBlock(CheckBlock):
     """The context manager that `World.check_consistency` returns. It can be entered once.
 
     Args:
         system: The system under test.
-        options: The checked arguments of `World.check_consistency`.
         observe: The user's function, if any.
+        settle_seconds: As in `World.check_consistency`.
+        options: The other arguments of that method, which are not checked yet.
         allow_faults: Opens a fault block for the given peers.
         wait_for_recovery: Waits until all services are ready again, and returns the error of each that is not.
         check_claims: Raises if an event has occurred that `world.never` forbids.
@@ -98,48 +99,48 @@ class ConsistencyBlock:
     def __init__(
         self,
         system: ServiceSystem,
-        options: CheckOptions,
         observe: Callable[[], object] | None,
-        allow_faults: Callable[[list[str]], None],
+        settle_seconds: int,
+        options: dict[str, object],
         *,
+        allow_faults: Callable[[list[str]], None],
         wait_for_recovery: Callable[[], dict[str, Exception]],
         check_claims: Callable[[], None],
     ) -> None:
         self._system = system
-        self._options = options
+        self._options = _options_of(system, observe, settle_seconds, options)
         self._observe = observe
         self._allow_faults = allow_faults
         self._wait_for_recovery = wait_for_recovery
         self._check_claims = check_claims
         self._loop: asyncio.AbstractEventLoop | None = None
-        self.is_open = False
-        self.has_ended = False
+        self._is_open = False
         caller = sys._getframe(2)  # noqa: SLF001  # it is documented
         self._traceback = TracebackType(None, caller, caller.f_lasti, caller.f_lineno)
         """Points at the user's `with` statement."""
 
     def __enter__(self) -> None:
-        if self.is_open or self.has_ended:
-            refuse("the block can be entered only once")
-        self.is_open = True
+        if self._is_open or self.has_ended:
+            _refuse("the block can be entered only once")
+        self._is_open = True
         record(CHECK_BEGAN)
         call(BeginCheck(self._options))
 
     def __exit__(self, _type: object, error: object, _traceback: object) -> None:
-        self.is_open = False
+        self._is_open = False
         self.has_ended = True
         is_cut_off = call(IsCutOff(), bool)
         if is_cut_off:
             sleep(_PAUSE_SECONDS)
         if refusal := call(EndCheck(), str):
-            refuse(refusal)
+            _refuse(refusal)
         if is_cut_off:
             try:
                 self._run_script()
             except SqlError as unreadable:
-                refuse(str(unreadable))
+                _refuse(str(unreadable))
             except ArgumentError as unusable:
-                refuse(str(unusable).removeprefix(f"{CHECK}: "))  # the search adds that name again
+                _refuse(str(unusable).removeprefix(f"{CHECK}: "))  # the search adds that name again
             except Exception as script_error:  # noqa: BLE001  # the function could catch it
                 if script_error.__context__ is error:  # the request that was cut off is not its cause
                     script_error.__context__ = None
@@ -154,6 +155,10 @@ class ConsistencyBlock:
 
     async def __aexit__(self, *error: object) -> None:
         await asyncio.to_thread(self.__exit__, *error)  # the loop is free for an async `observe`
+
+    def is_cut_off(self) -> bool:
+        """Ask the conductor, if the block is open."""
+        return self._is_open and bool(call(IsCutOff()))
 
     def _run_script(self) -> None:
         rebinding = self._send_prelude()

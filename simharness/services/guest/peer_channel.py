@@ -20,8 +20,7 @@ from simharness.processes.shared.service_events import (
     LINES_VISITED,
     TEST_RETURNED,
 )
-from simharness.services.request_envelope import RequestEnvelope, WorldRequest
-from simharness.services.shared.world_requests import REQUEST, GetEvents, GetMore
+from simharness.services.shared.world_requests import REQUEST, GetEvents, GetMore, WorldCall
 
 _log: Final = logging.getLogger(__name__)
 _log.addHandler(logging.NullHandler())
@@ -46,15 +45,15 @@ def record_return(**fields: object) -> None:
     record(TEST_RETURNED, **fields)
 
 
-def call(request: WorldRequest, reply_type: Any = Any) -> Any:
+def call(request: WorldCall, reply_type: Any = Any) -> Any:
     """Send a request to the orchestrator of the run, and return its reply as a `reply_type`."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as channel:
         channel.bind(("", 0))
         reply = b""
         has_more = True
         while has_more:
-            envelope = RequestEnvelope(channel.getsockname()[1], GetMore() if reply else request)
-            record(REQUEST, **msgspec.to_builtins(envelope))
+            fields = msgspec.to_builtins(GetMore() if reply else request)
+            record(REQUEST, port=channel.getsockname()[1], request=fields)
             datagram = channel.recv(65_536)
             has_more = bool(datagram[0])
             reply += datagram[1:]

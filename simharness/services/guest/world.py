@@ -11,16 +11,17 @@ These names have underscores only to keep them out of the public API.
 
 import sys
 import time
+from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, contextmanager, nullcontext
 from functools import partial
+from importlib import import_module
 from inspect import isasyncgenfunction, isawaitable, iscoroutinefunction, isgeneratorfunction, isroutine
 from subprocess import CalledProcessError, CompletedProcess
 from types import AsyncGeneratorType, GeneratorType, TracebackType
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar, Unpack
 
-from simharness.consistency.script import IsCutOff
 from simharness.processes.faults.delays import Stall
 from simharness.processes.guest.outage_errors import (
     asks_for_retry,
@@ -44,7 +45,7 @@ from simharness.services.guest.manual_faults import ManualFaults
 from simharness.services.guest.peer_channel import call, fetch_events, record
 from simharness.services.guest.readiness import OUTPUT_LINES_IN_ERROR, Readiness, extra_seconds
 from simharness.services.guest.recovery import Recovery
-from simharness.services.guest.rejections import raise_first, refusing_mistakes, rejection_of
+from simharness.services.guest.rejections import raise_first, refuse_check, refusing_mistakes, rejection_of
 from simharness.services.guest.workloads.availability import Availability
 from simharness.services.guest.workloads.client_class import WHERE
 from simharness.services.guest.workloads.run import WorkloadRun
@@ -53,6 +54,7 @@ from simharness.services.guest.workloads.workload import Workload
 from simharness.services.shared.operator_faults import OperatorAction, Upgrade
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.shared.world_requests import (
+    CHECK,
     DEFAULT_FAULTS,
     ExampleInputs,
     GetFaultTimeLeft,
@@ -76,7 +78,6 @@ from simharness.support.errors import ArgumentError
 from simharness.support.units import NS_PER_S
 
 if TYPE_CHECKING:
-    from simharness.consistency.guest.block import ConsistencyBlock
     from simharness.search.faults.kinds import AfterEvents, FaultOptions
 
 _T = TypeVar("_T")
@@ -106,6 +107,16 @@ def _is_valid_argument(word: object) -> bool:
 def _refuse_generator(function: Callable[..., Any]) -> None:
     if isgeneratorfunction(function) or isasyncgenfunction(function):
         raise TypeError(f"{getattr(function, '__name__', function)} yields, so a call does not run it")
+
+
+class CheckBlock(AbstractContextManager[None, None], AbstractAsyncContextManager[None, None]):
+    """The result of `World.check_consistency`. A plugin names its subclass in the hook `check_block`."""
+
+    has_ended = False
+
+    @abstractmethod
+    def is_cut_off(self) -> bool:
+        """Return whether the check has cut off the test's requests, which makes retrying pointless."""
 
 
 class World:
@@ -139,7 +150,7 @@ class World:
         self._blocks: list[FaultBlock] = []
         """At most one block is open, and never during a manual partition. A test has either these
         blocks or a consistency block."""
-        self._consistency_block: ConsistencyBlock | None = None
+        self._consistency_block: CheckBlock | None = None
         self._custom_faults = CustomFaults(self)
         self._manual_faults = ManualFaults(system, self._readiness)
         self._recovery = Recovery(system, self._readiness, self._manual_faults, self._custom_faults)
@@ -459,7 +470,7 @@ class World:
         settle_seconds: int = 30,
         races: bool = True,
         faults: bool = True,
-    ) -> "ConsistencyBlock":
+    ) -> CheckBlock:
         """Return a `with` or `async with` block whose HTTP requests are tested without an assertion.
 
         The search replays them, two at a time or under a fault. The PostgreSQL, MariaDB and SQLite tables, and the
@@ -479,31 +490,22 @@ class World:
             >>> with world.check_consistency(ignore=["audit_log"]):
             ...     urlopen("http://api:8000/?add_to_cart=mug")
         """
-        from simharness.consistency.guest import block  # noqa: PLC0415  # only the test peer needs it
-
         if self._inputs is None:
-            block.refuse("all examples share `prepare`; move the block to the test function")
+            refuse_check(CHECK, "all examples share `prepare`; move the block to the test function")
         if self._consistency_block or self._blocks:
-            block.refuse(_ONE_CHECK_ERROR)
-        options = block.options_of(
+            refuse_check(CHECK, _ONE_CHECK_ERROR)
+        module, _, class_name = self._inputs.check_block.partition(":")
+        block: CheckBlock = getattr(import_module(module), class_name)(
             self._system,
             observe,
             settle_seconds,
-            ignore=ignore,
-            allow_no_effect=allow_no_effect,
-            races=races,
-            faults=faults,
-        )
-        begin = partial(self._open_block, DEFAULT_FAULTS, statements=True)
-        self._consistency_block = block.ConsistencyBlock(
-            self._system,
-            options,
-            observe,
-            begin,
+            {"ignore": ignore, "allow_no_effect": allow_no_effect, "races": races, "faults": faults},
+            allow_faults=partial(self._open_block, DEFAULT_FAULTS, statements=True),
             wait_for_recovery=self._recovery.all_errors,
             check_claims=self._check_forbidden_kinds,
         )
-        return self._consistency_block
+        self._consistency_block = block
+        return block
 
     def inject(self, fault: Mutation) -> None:
         """Apply any fault of `sim.fault` now, so leave out its `at_ns`. The call does not wait for the fault's end.
@@ -662,8 +664,7 @@ class World:
         return any(block.state is BlockState.OPEN for block in self._blocks)
 
     def _is_cut_off(self) -> bool:
-        """Return whether a consistency trial has cut off the test's requests, which makes retrying pointless."""
-        return self._consistency_block is not None and self._consistency_block.is_open and bool(call(IsCutOff()))
+        return self._consistency_block is not None and self._consistency_block.is_cut_off()
 
     def _check_forbidden_kinds(self) -> None:
         for kind, claimed_at in self._forbidden_kinds.items():

@@ -10,6 +10,7 @@ from typing import Any, Final
 from simharness.processes.shared.program_events import PROCESS_KINDS, PROGRAM_KIND
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.services.shared.service_table import INNER_SESSION
+from simharness.simulator.plugins.registry import driver_plugins
 
 COMMAND_SETTINGS: Final = ("command", "entry", "args")
 """The settings that say what an executable or a program runs."""
@@ -23,7 +24,14 @@ _RUNNER_IMPORTS: Final = (
 
 A template does not follow the imports of an installed program, so `preload` has to list them.
 """
-_CONSISTENCY_BLOCK: Final = "simharness.consistency.guest.block"
+
+
+def check_block_reference() -> str:
+    """Return the hook `check_block`: the `module:Class` of a `CheckBlock`, or "" if no plugin has one.
+
+    The class belongs in the test peer, so only that process loads it.
+    """
+    return driver_plugins()[-1].hooks.get("check_block", "")
 
 
 def is_test_peer(peer_id: str, kind: str) -> bool:
@@ -55,4 +63,5 @@ def without_runner(config: Mapping[str, Any], test_module: str) -> dict[str, Any
 
 
 def _runner_preload(test_module: str) -> tuple[str, ...]:
-    return (*_RUNNER_IMPORTS, _CONSISTENCY_BLOCK if test_module else INNER_SESSION)
+    module = check_block_reference().partition(":")[0] if test_module else INNER_SESSION
+    return (*_RUNNER_IMPORTS, module) if module else _RUNNER_IMPORTS

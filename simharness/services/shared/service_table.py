@@ -231,6 +231,11 @@ def with_seed(scenario: Scenario, seed: int) -> Scenario:
     return msgspec.structs.replace(scenario, test=msgspec.structs.replace(table_of(scenario), seed=seed))
 
 
+def with_trial(scenario: Scenario, trial: ConsistencyTrial | None) -> Scenario:
+    """Return a service test's scenario with another table `[test.consistency]`."""
+    return msgspec.structs.replace(scenario, test=msgspec.structs.replace(table_of(scenario), consistency=trial))
+
+
 def trial_of(scenario: Scenario) -> ConsistencyTrial | None:
     """Return the trial that a scenario runs, or None if it is no consistency check. It needs no table `[test]`."""
     return None if scenario.test is None else table_of(scenario).consistency

@@ -2,11 +2,12 @@
 
 `World` runs inside the simulated test peer, and sends these requests with `peer_channel.call`. The
 orchestrator supervises the run from the engine's process, and answers in `Orchestrator._serve`. It
-forwards each `CheckRequest`, which belongs to `world.check_consistency`, to the `TrialConductor`.
+forwards the requests that a plugin has defined to its `Conductor`.
 
-To add a request, define its class, add it to `WorldRequest` in `request_envelope.py`, and handle it in `_serve`.
+To add a request, subclass `WorldCall`, and handle the class in `_serve`.
 """
 
+from collections.abc import Mapping
 from enum import StrEnum
 from typing import Any, Final
 
@@ -40,11 +41,22 @@ from simharness.simulator.scenario.faults.peers import (
 from simharness.simulator.scenario.mutations import Mutation
 
 REQUEST: Final = "WorldRequest"
-"""The event kind of a log record that carries a request. Such events do not appear in the run's trace."""
+"""The event kind of a log record that carries a request. Such events do not appear in the run's trace.
+
+Its fields are `request`, and the UDP `port` at which the caller waits for the reply. Each call has its own port.
+"""
+CHECK: Final = "world.check_consistency"
+"""The name of the consistency check in error messages."""
 
 
 class WorldCall(msgspec.Struct, frozen=True, tag=True):
     """The base of all requests."""
+
+
+def read_request(fields: Mapping[str, Any]) -> WorldCall:
+    """Decode the `request` of a log record. Its tag is the name of its class."""
+    (request_class,) = [each for each in WorldCall.__subclasses__() if each.__name__ == fields["type"]]
+    return msgspec.convert(fields, request_class)
 
 
 class GetTest(WorldCall, frozen=True):
@@ -63,6 +75,8 @@ class ExampleInputs(msgspec.Struct, frozen=True):
     """Its `work_ns` is always 0, so that runs of different lengths can share snapshots."""
     has_own_length: bool
     """Whether the scenario has a `work_ns`. `AwaitEndOfWork` then waits for it."""
+    check_block: str
+    """See `check_block_reference`."""
     raised_limit: str = ""
     """The option that a workload raises for its recovery. A report uses it to test whether that limit was the cause."""
 

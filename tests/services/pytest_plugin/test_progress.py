@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from simharness.consistency.result import ResultWithCheck
 from simharness.consistency.trial_list import ListedTrial, ListWithTrials, TrialList
 from simharness.processes.shared.interactions import Site
 from simharness.pytest_plugin import pace, status_line
@@ -15,7 +16,6 @@ from simharness.search.record_builder import record_of
 from simharness.search.session_options import Session
 from simharness.services.faults.fault_list import Entry
 from simharness.services.faults.fault_variant import FaultVariant
-from simharness.services.result import ServiceResult
 from simharness.services.shared.service_table import ConsistencyTrial
 
 
@@ -41,7 +41,7 @@ def test_the_time_left_is_shown(
     monkeypatch.setattr(status_line.StatusLine, "show", lambda _, text: shown.append(text))
     config: Any = SimpleNamespace(pluginmanager=SimpleNamespace(getplugin=lambda _: None))
     observer = TerminalObserver(config, Session(Options()))
-    stats = ServiceResult()
+    stats = ResultWithCheck()
     if kind == "days of faults":
         stats.hits.kinds = {"restart": KindHits(total=3), "partition": KindHits(total=4)}
     if kind.endswith("faults"):

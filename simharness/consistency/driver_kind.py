@@ -1,10 +1,17 @@
-"""The goals that only service tests have, and what to tell the user if no example reaches one."""
+"""Add trials and their goals to the table `[test]`. `simharness check` loads this module, so it imports little."""
 
 from collections.abc import Mapping
 from enum import StrEnum, auto
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from simharness.search.coverage.goals import GoalKind
+from simharness.services.driver_kind import ServiceDriverKind
+from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.plugins.driver_kind import Driver
+from simharness.simulator.scenario.scenario import Scenario
+
+if TYPE_CHECKING:
+    from simharness.simulator.engine.execution import Limits
+    from simharness.simulator.rng.streams import RedrawnRoot
 
 
 class CheckGoal(StrEnum):
@@ -20,13 +27,8 @@ class CheckGoal(StrEnum):
     """The check runs a trial."""
 
 
-GOAL_MESSAGES: Final[Mapping[str, str]] = {
-    GoalKind.READ: "the test reads the events {}, which occur in no example. Use `world.never` if they must never occur",
-    GoalKind.INJECTED: "no fault was injected in any example. Put more of the work inside `world.faults`, or run more examples",
-    GoalKind.WORK: (
-        "no `world.faults` block had work in any example: the services that it may hit had no request, "
-        "and changed no file. So no fault tested anything. Move the work into the block"
-    ),
+_GOAL_MESSAGES: Final[Mapping[str, str]] = {
+    **ServiceDriverKind.goal_messages,
     CheckGoal.STATE: (
         "no HTTP request inside `world.check_consistency` succeeded and changed the state. Check their answers and `ignore`. "
         "State outside of `sim.postgres`, `sim.mariadb` and SQLite needs `observe=`. "
@@ -44,3 +46,15 @@ GOAL_MESSAGES: Final[Mapping[str, str]] = {
         "`world.check_consistency` ran no trial: the first example only records the requests. Run more examples"
     ),
 }
+
+
+class _CheckDriverKind(ServiceDriverKind):
+    goal_messages = _GOAL_MESSAGES
+
+    def new(self, scenario: Scenario, kinds: KindRegistry, limits: "Limits", root: "RedrawnRoot | None") -> Driver:
+        from simharness.consistency.driver import driver_for  # noqa: PLC0415  # slow to import
+
+        return driver_for(scenario, kinds, limits, root)
+
+
+DRIVER_KIND: Final = _CheckDriverKind()
