@@ -20,11 +20,10 @@ from simharness.consistency.findings.exact_differences import accepted_differenc
 from simharness.consistency.gaps import optional_writers
 from simharness.consistency.observation import visits_in
 from simharness.consistency.planner import ServicePlanner
-from simharness.consistency.request_findings import add_request_findings
 from simharness.consistency.result import ResultWithCheck
 from simharness.consistency.serial_run_cache import SerialRunCache, shared_cache
 from simharness.consistency.trial_list import CheckFindings, FindingsWithCheck, check_in, trials_of
-from simharness.consistency.trial_listing import after_trial, first_trials
+from simharness.consistency.trial_listing import add_request_findings, after_trial, first_trials
 from simharness.processes.shared.service_events import CHECK_BEGAN
 from simharness.search import session_options
 from simharness.search.coverage.goals import Goal, Goals

@@ -33,7 +33,7 @@ RunName = tuple[Order, Pacing] | OverlapProbe | ConsistencyTrial | None
 
 - an order: these requests, one after the other
 - a probe: see `trials.can_overlap`
-- a trial: that trial, to find a saved fault again after an edit, or for `long_holds.fails_cleanly`
+- a trial: that trial, to find a saved fault again after an edit, or for `listed_holds.fails_cleanly`
 - None: the whole test function
 """
 

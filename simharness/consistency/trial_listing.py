@@ -27,18 +27,17 @@ from collections.abc import Iterator, Sequence
 
 from simharness.consistency.answers import answer_text, response_table, whole_body_mask
 from simharness.consistency.fault_points import compared_writes
-from simharness.consistency.gaps import gaps_of_test
+from simharness.consistency.gaps import busy_services, gaps_of_request, gaps_of_test, has_effect
 from simharness.consistency.listed_faults import first_faults, further_faults
-from simharness.consistency.listed_holds import holds_of
-from simharness.consistency.long_holds import fails_cleanly, long_hold_point
+from simharness.consistency.listed_holds import fails_cleanly, holds_of, long_hold_point
 from simharness.consistency.masks import Mask
 from simharness.consistency.observation import Visit
 from simharness.consistency.order import Order
-from simharness.consistency.request_findings import add_request_findings
 from simharness.consistency.script import is_success
 from simharness.consistency.serial_results import oracle_of, why_body_is_not_compared
 from simharness.consistency.serial_runs import SerialRuns
 from simharness.consistency.trial_list import CheckFindings, ListedTrial
+from simharness.consistency.trials import can_overlap
 from simharness.processes.protocols import http
 from simharness.services.shared.service_table import ConsistencyTrial, TrialFault
 
@@ -196,3 +195,32 @@ def _listed(
     if order.prelude:
         description += ", after the requests between them"
     return ListedTrial(trial, description, is_second_pass)
+
+
+def add_request_findings(findings: CheckFindings, runs: SerialRuns, position: int) -> None:
+    """Add what the request at `position` changes, and whether its server can overlap it with another request.
+
+    The verdict needs that to tell whether the check could have failed.
+    """
+    alone = runs.alone(position)
+    findings.matched += dict.fromkeys(alone.ignored)
+    findings.gaps += gaps_of_request(runs, position)
+    findings.busy_services += busy_services(runs, position)
+    changes_state = is_success(alone.first_answer.status) and bool(alone.first.state)
+    findings.changes_state |= changes_state
+    if not has_effect(runs, position):
+        findings.without_effect.append(f"{runs.names[position]}, which answered {answer_text(alone.first_answer)},")
+
+    if runs.options.races and changes_state:
+        server = runs.service_by_peer[runs.requests[position].peer]
+        findings.overlaps[server] = findings.overlaps.get(server) or _server_overlaps(runs, position)
+
+
+def _server_overlaps(runs: SerialRuns, position: int) -> bool:
+    """Tell whether a request's server handles two requests at once. The probe of an earlier request may have shown it."""
+
+    def server_of(other: int) -> tuple[str, int]:
+        return runs.service_by_peer[runs.requests[other].peer], runs.requests[other].port
+
+    same_server = (other for other in range(1, position + 1) if server_of(other) == server_of(position))
+    return any(runs.alone(other).first.state and can_overlap(runs, other) for other in same_server)

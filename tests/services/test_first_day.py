@@ -10,7 +10,7 @@ from simharness.report.html.run_page import RunPage, history_of
 from simharness.report.story.run_report import record_run
 from simharness.report.story.run_story import Story
 from simharness.search.judge_run import judge_first_run, run_example
-from simharness.services.guest.closed_port import why_closed
+from simharness.services.guest.readiness import why_closed
 from simharness.simulator.plugins.registry import KINDS
 from tests.processes.executable.support import needs
 from tests.services.apps import first_day

@@ -8,18 +8,19 @@ request of a race, so that the second can overtake it.
 - A `Request` is the engine's record of either, with its reply and its times. A `Call` wraps such a record.
 
 A call's *sender* is the HTTP request or the job that it belongs to. Its *tables* are SQL tables, or the keys
-of another store. Start at `read_trial`, which relies on `transactions.py`, `senders.py` and `call_frames.py`.
+of another store. Start at `read_trial`, which relies on `transactions.py` and `senders.py`.
 """
 
 import re
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.consistency.findings.call_frames import best_frame, operations_by_frame
 from simharness.consistency.findings.senders import HTTP_REQUEST, named_requests, senders_of
 from simharness.consistency.findings.transactions import (
     Control,
@@ -339,7 +340,7 @@ def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) 
     transactions = group_transactions(in_order)
     undone = undone_by_savepoints(in_order)
     senders = senders_of(transactions, http_requests)
-    sent_by_frame = operations_by_frame(requests)
+    sent_by_frame = _operations_by_frame(requests)
     calls = []
     for number, (transaction, sender) in enumerate(zip(transactions, senders, strict=True)):
         committed_ns = committed_at_ns(transaction)
@@ -351,7 +352,47 @@ def calls_of(requests: Sequence[Request], http_requests: Mapping[str, Request]) 
                 sender=sender,
                 transaction=number,
                 committed_ns=None if request.is_error or request in undone else committed_ns,
-                line=best_frame(request, sent_by_frame),
+                line=_best_frame(request, sent_by_frame),
             )
             calls.append(call)
     return sorted(calls, key=lambda call: call.at_ns)
+
+
+def _stack_of(request: Request) -> Sequence[CodeLine]:
+    """Return the application's frames that have sent a request. The innermost comes last."""
+    return request.origin.stack if request.origin else ()
+
+
+def _operations_by_frame(requests: Sequence[Request]) -> dict[CodeLine, set[tuple[str, str]]]:
+    """Return the kinds of calls that each frame sends, such as `("UPDATE", "orders")`."""
+    operations = defaultdict[CodeLine, set[tuple[str, str]]](set)
+    for request in requests:
+        if request.touches:
+            for frame in _stack_of(request):
+                operations[frame].add((request.text.partition(" ")[0], request.touches[0]))
+    return operations
+
+
+def _best_frame(request: Request, sent_by_frame: Mapping[CodeLine, set[tuple[str, str]]]) -> CodeLine | None:
+    """Return the frame that contains the SQL, or else the innermost frame that does not just pass a call on.
+
+    A report shows this frame. The innermost frame is often a helper such as `query(sql)`, which says little about the call.
+    """
+    frames = list(_without_overrides(_stack_of(request)))
+    verb, _, arguments = request.text.partition(" ")
+    for frame in frames:
+        if request.dialect and arguments and f"{verb.upper()} " in frame.source:
+            return frame
+    for frame, caller in pairwise(frames):
+        # A helper, such as `query(sql)`, sends more kinds of calls than each line that uses it.
+        is_helper = sent_by_frame.get(frame, set()) > sent_by_frame.get(caller, set())
+        if not is_helper:
+            return frame
+    return frames[-1] if frames else None
+
+
+def _without_overrides(stack: Sequence[CodeLine]) -> Iterator[CodeLine]:
+    """Yield frames from the innermost on, except those like `super().save()`. The outermost always stays."""
+    for frame in reversed(stack):
+        if "super(" not in frame.source or frame is stack[0]:
+            yield frame

@@ -1,1 +1,4 @@
-"""The test peer's side of a consistency check: it sends requests and reads the state. Start with `block.py`."""
+"""Code that runs only inside the test peer: it sends requests and reads the state. Start with `block.py`.
+
+Only guest code may import it. It judges nothing itself, and exchanges the messages of `script.py` with the engine's process.
+"""

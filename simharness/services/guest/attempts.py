@@ -1,4 +1,4 @@
-"""The retry loop and async helpers behind `world.retry`, `eventually` and `concurrently`.
+"""The retry loop, the rules for failed attempts, and the async helpers behind `world.retry`, `eventually` and `concurrently`.
 
 Those methods accept both ordinary and async functions. A lambda shows which it is only when it is
 called, so the code here inspects results rather than functions. It runs in the test peer, where
@@ -9,11 +9,27 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Generator, Iterator, Sequence
 from inspect import isawaitable
-from typing import Any
+from typing import Any, Final
 
+from simharness.processes.guest.failures import Failures
+from simharness.processes.guest.outage_errors import (
+    asks_for_retry,
+    grpc_status,
+    http_status,
+    is_outage_error,
+    unknown_class,
+)
 from simharness.processes.guest.unmocked import sleep
+from simharness.processes.shared.program_events import Excuse
+from simharness.processes.shared.service_events import MISTAKES
 from simharness.services.guest.rejections import NothingToJudge, raise_first, rejection_of
 from simharness.support.run_context.checker_results import current_results
+
+_CLIENT_ERROR: Final = 400
+_GRPC_REFUSALS: Final = (
+    *("INVALID_ARGUMENT", "NOT_FOUND", "ALREADY_EXISTS", "PERMISSION_DENIED"),
+    *("FAILED_PRECONDITION", "OUT_OF_RANGE", "UNIMPLEMENTED", "UNAUTHENTICATED"),
+)
 
 
 def growing_pauses(
@@ -163,3 +179,34 @@ def _describe_outcome(outcome: object) -> str:
             "If the function only asserts, put `return True` directly after the last `assert`, in the same block"
         )
     return f"{'raised' if isinstance(outcome, Exception) else 'returned'} {outcome!r}"
+
+
+def is_permanent(error: Exception) -> bool:
+    """Return whether another attempt would fail too: the error is a mistake, or the server has refused the request."""
+    is_refused = grpc_status(error) in _GRPC_REFUSALS
+    is_mistake = type(error) in MISTAKES or isinstance(error, AssertionError)
+    return is_mistake or is_refused or (http_status(error) >= _CLIENT_ERROR and not asks_for_retry(error))
+
+
+def record_retry(outcome: object) -> None:
+    """Report a failed attempt of `retry`, and fail the test if it raised anything but an outage error.
+
+    Such an attempt may have done half its work, so a later success does not excuse it. Outage
+    errors are accepted even without a fault, because a healthy cluster also refuses requests during
+    an election or above a rate limit.
+    """
+    if not isinstance(outcome, Exception):
+        Failures.of_process.add_retried_status(http_status(outcome))
+    elif is_outage_error(outcome):
+        Failures.of_process.add_handled_error(outcome, Excuse.RETRIED)
+    else:
+        context = "world.retry caught this error, which is not an outage error"
+        if name := unknown_class(outcome):
+            context += f'. If it is one, give sim.system test={{"outage_errors": ["{name}"]}}'
+        Failures.of_process.add_error(outcome, f"{context}:")
+
+
+def record_poll(outcome: object) -> None:
+    """Report an error in an `eventually` condition. It is tolerated, since the condition must still succeed."""
+    if isinstance(outcome, Exception) and not isinstance(outcome, AssertionError):
+        Failures.of_process.add_handled_error(outcome, Excuse.RETRIED)

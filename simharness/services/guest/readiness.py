@@ -2,14 +2,15 @@
 
 import socket
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from ipaddress import ip_address
 from typing import Final, NoReturn
 
 from simharness.processes.guest.unmocked import sleep
+from simharness.processes.net.names import ANY6, format_endpoint
 from simharness.processes.shared.service_events import SERVICE_READY
 from simharness.services.faults.long_faults import MAX_SHUTDOWN_NS
 from simharness.services.guest.attempts import growing_pauses
-from simharness.services.guest.closed_port import why_closed
 from simharness.services.guest.peer_channel import call, record
 from simharness.services.shared.commands import COMMAND_PORT
 from simharness.services.shared.world_requests import (
@@ -176,3 +177,18 @@ class Readiness:
         lines = [f"  {line}" for line in call(GetOutput(peer), list[str])[-OUTPUT_LINES_IN_ERROR:]]
         output = ["Its last output:", *lines] if lines else ["It has no output."]
         raise ServiceNotReadyError("\n".join([f"{peer} {reason}", *call(GetStartNotes(peer), list[str]), *output]))
+
+
+def why_closed(port: int, listening: Sequence[tuple[str, int]]) -> str | None:
+    """Return why other peers cannot connect to `port`, or None if they can. `listening` has addresses and ports."""
+    addresses = [address for address, number in listening if number == port]
+    if any(address != ANY6 and not ip_address(address).is_loopback for address in addresses):
+        return None
+    if addresses:
+        return (
+            f"it listens on {format_endpoint(addresses[0], port)}, which other peers cannot reach. Bind 0.0.0.0:{port}"
+        )
+    others = [format_endpoint(address, number) for address, number in listening if number != COMMAND_PORT]
+    if others:
+        return f"it listens on {', '.join(others)}, not on port {port}. Correct `ready` or the service"
+    return f"it listens on no TCP port. Does it bind 0.0.0.0:{port}?"

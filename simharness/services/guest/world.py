@@ -35,9 +35,16 @@ from simharness.processes.shared.service_events import (
     FAULTS_BEGAN,
     TEST_PEER,
 )
-from simharness.services.guest.attempts import Attempts, NoResults, gather_all, is_pending
+from simharness.services.guest.attempts import (
+    Attempts,
+    NoResults,
+    gather_all,
+    is_pending,
+    is_permanent,
+    record_poll,
+    record_retry,
+)
 from simharness.services.guest.custom_faults import CustomFaults
-from simharness.services.guest.failed_attempts import is_permanent, record_poll, record_retry
 from simharness.services.guest.fault_block import BlockState, FaultBlock, read_fault_options
 from simharness.services.guest.injected_faults import faults_on_replicas, refuse
 from simharness.services.guest.leader_watch import LeaderWatch

@@ -1,9 +1,10 @@
 """Put into words why a replica does not serve: its exits, its sockets, its failed lookups and its log files."""
 
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Any, Final
 
 from simharness.processes.net.names import format_endpoint, is_loopback
+from simharness.processes.shared.service_events import TEST_PEER
 from simharness.services.orchestrator.replica import Replica
 from simharness.services.shared.commands import COMMAND_PORT
 from simharness.services.shared.world_requests import Condition, GetCondition, ReplicaState
@@ -66,3 +67,24 @@ def start_notes(peers: Sequence[str], replicas: Mapping[str, Replica]) -> list[s
         for path, last_lines in replica.host.log_files().items():
             lines += [f"{peer}'s file {path} ends with:", *[f"  {line[:_MAX_LINE_CHARS]}" for line in last_lines]]
     return lines
+
+
+def with_localhost_advice(failure: Mapping[str, Any], peer: str, replicas: Mapping[str, Replica]) -> Mapping[str, Any]:
+    """Add `advice` to a failure event of `peer` if `localhost` has refused it at a port on which another peer listens.
+
+    Each peer is a machine of its own, which new users often miss.
+    """
+    for port in replicas[peer].host.refused_local_ports:
+        if _listens_on(replicas[peer], port):  # it has only connected to itself too early
+            continue
+        for other, replica in replicas.items():
+            if _listens_on(replica, port):
+                advice = f"localhost:{port} refused a connection, but {other} listens on that port. Connect to `{other}:{port}`"
+                if peer == TEST_PEER:
+                    advice += f", or pass `ports=[{port}]` to that service"
+                return {**failure, "advice": advice}
+    return failure
+
+
+def _listens_on(replica: Replica, port: int) -> bool:
+    return replica.host is not None and any(port == open_port for _, open_port in replica.host.listening)

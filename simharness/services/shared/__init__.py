@@ -1,1 +1,5 @@
-"""The messages between the test peer and the orchestrator. Start with `world_requests.py`."""
+"""What the test peer and the engine's process must agree on. Start with `world_requests.py`.
+
+Only definitions that both sides import belong here: messages, the table `[test]`, faults and constants.
+They import no guest code, no orchestrator and no search.
+"""

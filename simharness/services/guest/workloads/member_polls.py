@@ -17,12 +17,11 @@ import msgspec
 from msgspec.structs import replace
 
 from simharness.processes.guest.unmocked import sleep
-from simharness.processes.shared.service_events import MEMBERS_AGREE
+from simharness.processes.shared.service_events import LEADER_NAMED, MEMBERS_AGREE
 from simharness.services.guest.attempts import growing_pauses
 from simharness.services.guest.peer_channel import call, fetch_events, record
 from simharness.services.guest.workloads.client_class import IS_LEADER, STATUS, ClientClass
 from simharness.services.guest.workloads.connection import Connection, NoResultError
-from simharness.services.guest.workloads.leader_claims import LeaderClaims
 from simharness.services.guest.workloads.no_recovery import after_faults, fail_to_recover
 from simharness.services.guest.workloads.settings import WorkloadSettings
 from simharness.services.guest.workloads.status import Status, checked_statuses
@@ -41,6 +40,36 @@ from simharness.support.run_context.checker_results import mark_read
 
 _PRESET_SECONDS: Final = 2
 """How long the warm-up waits for a preset's status. The clients already work by then."""
+
+
+class _LeaderClaims:
+    """Records each change of one group's leader as a `LeaderNamed` event, for the nemesis and the report.
+
+    A leader that is isolated or paused may still claim its role after the others have elected a new one.
+    So the leader is the member whose claim is the newest.
+    """
+
+    def __init__(self, group: str) -> None:
+        self._group_field = {"group": group} if group else {}
+        self._claimants: list[str] = []
+        """The members whose latest answer was yes, in the order in which they began to say so."""
+        self._leader: str | None = None
+
+    def add_answer(self, member: str, *, is_leader: bool) -> None:
+        """Take a member's answer. It stands until that member answers again."""
+        if not is_leader:
+            self._claimants = [claimant for claimant in self._claimants if claimant != member]
+            if member == self._leader:
+                self._name(None)
+            return
+        if member not in self._claimants:
+            self._claimants.append(member)
+        if member == self._claimants[-1] and member != self._leader:
+            self._name(member)
+
+    def _name(self, leader: str | None) -> None:
+        self._leader = leader
+        record(LEADER_NAMED, leader=leader, **self._group_field)
 
 
 class MemberPolls:
@@ -72,7 +101,7 @@ class MemberPolls:
         """The latest polls of each member whose latest attempt got an answer."""
         self._first: dict[str, list[Operation]] = {}
         """The same after the warm-up."""
-        self._claims: dict[str, LeaderClaims] = {}
+        self._claims: dict[str, _LeaderClaims] = {}
         self._names = {socket.gethostbyname(peer): peer for peer in settings.peers} if source.has(STATUS) else {}
         self._agree = True
         self._has_failed = False
@@ -157,8 +186,8 @@ class MemberPolls:
         with self._lock:
             self._claims_of("").add_answer(connection.member, is_leader=is_leader)
 
-    def _claims_of(self, group: str) -> LeaderClaims:
-        return self._claims.setdefault(group, LeaderClaims(group))
+    def _claims_of(self, group: str) -> _LeaderClaims:
+        return self._claims.setdefault(group, _LeaderClaims(group))
 
     def _poll_status(self, connection: Connection) -> None:
         """Ask again at once if a restart may have broken the connection. The next writes could hide what the member has lost."""
