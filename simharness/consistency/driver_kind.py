@@ -52,7 +52,7 @@ class _CheckDriverKind(ServiceDriverKind):
     goal_messages = _GOAL_MESSAGES
 
     def new(self, scenario: Scenario, kinds: KindRegistry, limits: "Limits", root: "RedrawnRoot | None") -> Driver:
-        from simharness.consistency.driver import driver_for  # noqa: PLC0415  # slow to import
+        from simharness.consistency.trials import driver_for  # noqa: PLC0415  # slow to import
 
         return driver_for(scenario, kinds, limits, root)
 

@@ -13,7 +13,6 @@ from typing import Any
 from msgspec.structs import asdict, replace
 
 from simharness.consistency.accepted_file import AcceptedFindings
-from simharness.consistency.driver import serial_runs
 from simharness.consistency.driver_kind import CheckGoal
 from simharness.consistency.findings.distinct_findings import DistinctFindings
 from simharness.consistency.findings.exact_differences import accepted_differences
@@ -22,6 +21,7 @@ from simharness.consistency.observation import visits_in
 from simharness.consistency.planner import ServicePlanner
 from simharness.consistency.result import ResultWithCheck
 from simharness.consistency.serial_run_cache import SerialRunCache, shared_cache
+from simharness.consistency.serial_runs import SerialRuns
 from simharness.consistency.trial_list import CheckFindings, FindingsWithCheck, check_in, trials_of
 from simharness.consistency.trial_listing import add_request_findings, after_trial, first_trials
 from simharness.processes.shared.service_events import CHECK_BEGAN
@@ -176,18 +176,18 @@ class JobWithCheck(ExampleJob):
     def _list_first_trials(self, kinds: KindRegistry) -> CheckFindings:
         scenario = replace(self.base, duration_ns=self.base.duration_ns * TIMEOUT_FACTOR)
         with _refusing_aborts():
-            return first_trials(serial_runs(scenario, kinds, self.limits))
+            return first_trials(SerialRuns(scenario, kinds, self.limits))
 
     def _run_trial(self, trial: ConsistencyTrial, kinds: KindRegistry) -> tuple[Example, FindingsWithCheck]:
         scenario = with_trial(self.base, trial)
         scenario = replace(scenario, duration_ns=timeout_ns(scenario, ()))
         with suppress(EngineAbort):  # the trial needs the same serial runs, and reports their abort
-            trial = replace(trial, writers=optional_writers(serial_runs(scenario, kinds, self.limits), trial))
+            trial = replace(trial, writers=optional_writers(SerialRuns(scenario, kinds, self.limits), trial))
         example = run_example(with_trial(scenario, trial), kinds, self.limits)
         run = example.run
         check_findings = CheckFindings()
         if not run.abort:
-            runs = serial_runs(run.scenario, kinds, self.limits)
+            runs = SerialRuns(run.scenario, kinds, self.limits)
             with _refusing_aborts():
                 check_findings = after_trial(runs, trial, list(visits_in(run.records)))
                 if self.planned.checks_all_requests:

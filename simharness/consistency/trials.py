@@ -23,7 +23,12 @@ from simharness.consistency.serial_results import oracle_of
 from simharness.consistency.serial_run_cache import OverlapProbe
 from simharness.consistency.serial_runs import Prepared, SerialRuns
 from simharness.processes.protocols import http
-from simharness.services.shared.service_table import ConsistencyTrial, Disturbance, TrialFault
+from simharness.services.orchestrator.orchestrator import Orchestrator
+from simharness.services.shared.service_table import ConsistencyTrial, Disturbance, TrialFault, trial_of
+from simharness.simulator.engine.execution import Limits
+from simharness.simulator.hosts.kind import KindRegistry
+from simharness.simulator.rng.streams import RedrawnRoot
+from simharness.simulator.scenario.scenario import Scenario
 
 _HOLD_MARGIN_MS: Final = 200
 """A hold lasts this much longer than the work that should overtake it needs in a serial run."""
@@ -36,6 +41,15 @@ _READS_AFTER_FAULT: Final = MAX_READS - 1
 lease expires. A state that turns wrong at the last of these reads still gets one more read to recover."""
 _MAX_MOVED_POINTS: Final = 12
 """After an edit, a replay tries this many fault points. A worker that polls may have hundreds."""
+
+
+def driver_for(scenario: Scenario, kinds: KindRegistry, limits: Limits, root: RedrawnRoot | None) -> Orchestrator:
+    """Return the orchestrator for one run. For a trial, first make the serial runs that it is judged against."""
+    trial = trial_of(scenario)
+    if trial is None:
+        return Orchestrator(scenario, root, TrialConductor())
+    conductor, faults = prepare(SerialRuns(scenario, kinds, limits), trial)
+    return Orchestrator(replace(scenario, triggered=(*scenario.triggered, *faults)), root, conductor)
 
 
 def prepare(runs: SerialRuns, trial: ConsistencyTrial) -> Prepared:

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from simharness.consistency import serial_runs
 from simharness.consistency.conductor import TrialConductor
 from simharness.consistency.serial_runs import Prepared, SerialRuns
 from simharness.processes.executable.tracer_process import TracerProcess
@@ -92,11 +93,12 @@ def test_a_new_process_that_agrees_is_the_second_run(
 def test_a_new_process_gets_the_serial_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     scenario = scenario_of(prepared.as_programs)
     recording = Recording()
+    monkeypatch.setattr(serial_runs, "engine_for", lambda *_, **__: SimpleNamespace(run=lambda: None))
     with using_recording(recording):
-        SerialRuns(scenario, lambda *_: []).observe(None, lambda: Prepared(TrialConductor()))
+        SerialRuns(scenario, KINDS, DEFAULT_LIMITS).observe(None, lambda: Prepared(TrialConductor()))
 
     def simulate_trial(loaded, *_, **__):
-        SerialRuns(loaded, lambda *_: []).observe(None, lambda: pytest.fail("a serial run is repeated"))
+        SerialRuns(loaded, KINDS, DEFAULT_LIMITS).observe(None, lambda: pytest.fail("a serial run is repeated"))
         return SimpleNamespace(abort=None, verdicts=(), records=())
 
     def in_new_processes(function, seeds):
