@@ -20,7 +20,7 @@ from simharness.consistency.gaps import optional_writers
 from simharness.consistency.observation import visits_in
 from simharness.consistency.planner import ServicePlanner
 from simharness.consistency.result import ResultWithCheck
-from simharness.consistency.serial_run_cache import SerialRunCache, shared_cache
+from simharness.consistency.serial_run_cache import Observations, shared_cache
 from simharness.consistency.serial_runs import SerialRuns
 from simharness.consistency.trial_list import CheckFindings, FindingsWithCheck, check_in, trials_of
 from simharness.consistency.trial_listing import add_request_findings, after_trial, first_trials
@@ -158,7 +158,7 @@ def _goals_of_check(findings: CheckFindings, planned: PlannedExample) -> Goals:
 class JobWithCheck(ExampleJob):
     """A job that runs a trial, or an ordinary example that lists the first trials if it reaches a check."""
 
-    serial_runs: SerialRunCache
+    serial_runs: Observations
     """The serial runs of the search so far, so that no worker repeats them."""
 
     def _run(self, kinds: KindRegistry) -> tuple[Example, Findings]:
@@ -170,7 +170,7 @@ class JobWithCheck(ExampleJob):
             if not (ordinary.has_returned and events_of_kind(example.run.records, CHECK_BEGAN)):
                 return example, ordinary
             findings = FindingsWithCheck(**asdict(ordinary), check=self._list_first_trials(kinds))
-        findings.serial_runs = shared_cache().added_since(self.serial_runs)
+        findings.serial_runs = {key: run for key, run in shared_cache().items() if key not in self.serial_runs}
         return example, findings
 
     def _list_first_trials(self, kinds: KindRegistry) -> CheckFindings:

@@ -10,8 +10,6 @@ This module decides where a cache is kept, and so how long it lasts:
 A worker process gets a copy of the shared cache with each job, and returns the runs that it has added.
 """
 
-from collections.abc import Callable
-from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from simharness.consistency.observation import Observation
@@ -46,33 +44,11 @@ class SerialRunKey(NamedTuple):
     variation: Variation
 
 
-@dataclass(repr=False)
-class SerialRunCache:
-    """The observations of finished serial runs. It can be pickled for a worker process."""
+Observations = dict[SerialRunKey, Observation]
 
-    observations: dict[SerialRunKey, Observation] = field(default_factory=dict)
 
-    def get_or_run(self, key: SerialRunKey, run: Callable[[], Observation]) -> Observation:
-        """Return the observation of a run. Call `run` only if it is not cached."""
-        if key not in self.observations:
-            self.add(key, run())
-        return self.observations[key]
-
-    def add(self, key: SerialRunKey, observation: Observation) -> None:
-        """Store the observation of one run."""
-        self.observations[key] = observation
-
-    def update(self, other: "SerialRunCache") -> None:
-        """Add all runs of another cache."""
-        self.observations.update(other.observations)
-
-    def copy(self) -> "SerialRunCache":
-        """Return a separate cache with the runs so far."""
-        return SerialRunCache(dict(self.observations))
-
-    def added_since(self, earlier: "SerialRunCache") -> "SerialRunCache":
-        """Return the runs that an earlier copy lacks."""
-        return SerialRunCache({key: run for key, run in self.observations.items() if key not in earlier.observations})
+class SerialRunCache(Observations):
+    """The observations of finished serial runs. It has its own class, because attachments are found by their class."""
 
 
 def shared_cache() -> SerialRunCache:

@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from simharness.consistency.formats import Difference
-from simharness.consistency.serial_run_cache import SerialRunCache
+from simharness.consistency.serial_run_cache import Observations
 from simharness.services.faults.fault_list import FaultList
 from simharness.services.faults.planned_example import Findings
 from simharness.services.shared.service_table import ConsistencyTrial
@@ -213,7 +213,7 @@ class FindingsWithCheck(Findings, kw_only=True, omit_defaults=True):
     """The findings of an example that has run a consistency check."""
 
     check: CheckFindings
-    serial_runs: SerialRunCache = msgspec.field(default_factory=SerialRunCache)
+    serial_runs: Observations = {}
     """The serial runs that its job has added to the cache."""
 
 
