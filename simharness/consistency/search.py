@@ -7,7 +7,7 @@ cached serial runs, and `read` adds the job's serial runs to the cache.
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from msgspec.structs import asdict, replace
@@ -158,7 +158,7 @@ def _goals_of_check(findings: CheckFindings, planned: PlannedExample) -> Goals:
 class JobWithCheck(ExampleJob):
     """A job that runs a trial, or an ordinary example that lists the first trials if it reaches a check."""
 
-    serial_runs: Observations
+    serial_runs: Observations = field(repr=False)
     """The serial runs of the search so far, so that no worker repeats them."""
 
     def _run(self, kinds: KindRegistry) -> tuple[Example, Findings]:

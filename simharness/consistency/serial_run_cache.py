@@ -50,6 +50,8 @@ Observations = dict[SerialRunKey, Observation]
 class SerialRunCache(Observations):
     """The observations of finished serial runs. It has its own class, because attachments are found by their class."""
 
+    __repr__ = object.__repr__  # the observations are large
+
 
 def shared_cache() -> SerialRunCache:
     """Return the cache of the current search or command. Without a source watch, return a new cache."""

@@ -213,7 +213,7 @@ class FindingsWithCheck(Findings, kw_only=True, omit_defaults=True):
     """The findings of an example that has run a consistency check."""
 
     check: CheckFindings
-    serial_runs: Observations = {}
+    serial_runs: Observations = msgspec.field(default_factory=dict)
     """The serial runs that its job has added to the cache."""
 
 

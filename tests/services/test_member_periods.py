@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 import simharness as sim
-from simharness.services.member_periods import action_periods, status_periods
+from simharness.services.cluster_story import action_periods, status_periods
 from simharness.services.shared.operator_faults import OperatorAction
 from simharness.simulator.scenario.checks import Event, Trace
 

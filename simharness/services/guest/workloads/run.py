@@ -23,7 +23,7 @@ from concurrent.futures import wait
 from contextlib import AbstractContextManager, suppress
 from functools import partial
 from itertools import cycle, islice
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NamedTuple, NoReturn
 
 from simharness.processes.guest.unmocked import sleep
 from simharness.processes.shared.frames import CodeOrigin, failing_line, lines_of
@@ -39,7 +39,6 @@ from simharness.services.guest.workloads.availability import AVAILABILITY_RULE, 
 from simharness.services.guest.workloads.calls import Call
 from simharness.services.guest.workloads.client_class import WHERE, ClientClass
 from simharness.services.guest.workloads.connection import Connection, NoResultError
-from simharness.services.guest.workloads.final_reads import FinalReads, read_finally
 from simharness.services.guest.workloads.member_polls import MemberPolls
 from simharness.services.guest.workloads.no_recovery import (
     Cause,
@@ -81,6 +80,16 @@ _MAX_STEPS_PER_ROUND: Final = 3
 _COMPACT: Final = "compact"
 """The name that a preset gives to its action that discards history."""
 _FOLLOWER_ADVICE: Final = "If only the leader accepts this call, pass `followers_write=False`"
+
+
+class _FinalReads(NamedTuple):
+    """The outcome of one client's attempts."""
+
+    is_up_to_date: bool = False
+    error: NoResultError | None = None
+    """Why the last attempt got no answer."""
+    has_answered: bool = False
+    """Whether any attempt got one."""
 
 
 class WorkloadRun:
@@ -380,13 +389,15 @@ class WorkloadRun:
             self._fail_to_recover(first.member, text, details=details, may_be_slow=first.cause is Cause.SLOW)
         return [client.member for client, reads in outcomes.items() if not reads.is_up_to_date]
 
-    def _read_with(self, clients: Sequence[RecordingClient]) -> dict[RecordingClient, FinalReads]:
+    def _read_with(self, clients: Sequence[RecordingClient]) -> dict[RecordingClient, _FinalReads]:
         """Let clients make their final reads at the same time, and return the outcome of each."""
-        outcomes = dict.fromkeys(clients, FinalReads())
+        outcomes = dict.fromkeys(clients, _FinalReads())
 
         def read(client: RecordingClient) -> None:
             connection = client._connection  # noqa: SLF001  # no API for users
-            outcomes[client] = read_finally(partial(self._finish, client), connection, self._settings.recovery_seconds)
+            outcomes[client] = _read_until_up_to_date(
+                partial(self._finish, client), connection, self._settings.recovery_seconds
+            )
 
         self._join([self._start(read, client) for client in clients])
         self._set_timeouts(self._timeout_seconds)
@@ -495,3 +506,36 @@ class WorkloadRun:
             note += f"The last error: {error}. {_FOLLOWER_ADVICE}"
         details = error_lines("these calls", self._errors_of(self._clients, since))
         fail_to_recover(note, self._settings, details=details, operations=self._recorder.ids_of([failure]))
+
+
+def _read_until_up_to_date(finish: Callable[[], bool], connection: Connection, recovery_seconds: float) -> _FinalReads:
+    """Repeat one client's final reads until its member is up to date, or the time is over.
+
+    `finish` makes one attempt, through `connection`.
+
+    Reading all that a long example has written may just take longer. So an attempt after a timeout gets twice the time,
+    and the time that has sufficed for an answer stays. But a longer attempt may also have missed the recovery, so an
+    ordinary attempt follows it, even at the deadline.
+    """
+    ordinary_seconds = connection.timeout_seconds
+    deadline = time.monotonic() + recovery_seconds
+    pauses = growing_pauses(recovery_seconds)
+    pause = next(pauses, 0)
+    reads = _FinalReads()
+    while True:
+        timeouts = connection.timeouts
+        try:
+            reads = _FinalReads(is_up_to_date=finish(), has_answered=True)
+            ordinary_seconds = connection.timeout_seconds
+        except NoResultError as error:
+            reads = reads._replace(error=error)
+        if reads.is_up_to_date:
+            return reads
+        sleep(pause)
+        was_long = connection.timeout_seconds > ordinary_seconds
+        factor = 2 if connection.timeouts > timeouts else 1
+        longer_seconds = min(factor * connection.timeout_seconds, deadline - time.monotonic())
+        connection.timeout_seconds = max(ordinary_seconds, longer_seconds)
+        pause = next(pauses, 0)
+        if not (pause or was_long):
+            return reads
