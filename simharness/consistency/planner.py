@@ -9,12 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from simharness.consistency.trial_list import (
-    CheckFindings,
-    ListWithTrials,
-    TrialList,
-    check_in,
-)
+from simharness.consistency.trial_list import CheckFindings, ListWithTrials, TrialList, check_in
 from simharness.consistency.trial_queue import QueuedTrial, TrialQueue
 from simharness.services.faults.planned_example import Findings, PlannedExample
 from simharness.services.faults.planner import BaselinePlanner

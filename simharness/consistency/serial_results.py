@@ -15,25 +15,11 @@ from simharness.consistency.answers import SerialAnswers, has_json_body, respons
 from simharness.consistency.compared_form import shown_columns
 from simharness.consistency.differences import unstable_tables
 from simharness.consistency.fault_points import has_background_work
-from simharness.consistency.masks import (
-    Mask,
-    MaskKind,
-    Noise,
-    adds_up,
-    increases,
-    learn_masks,
-    learn_unshifted_ids,
-)
+from simharness.consistency.masks import Mask, MaskKind, Noise, adds_up, increases, learn_masks, learn_unshifted_ids
 from simharness.consistency.observation import Observation, StateRead
 from simharness.consistency.oracle import Allowed, Cell, Oracle
 from simharness.consistency.order import Order, Variation
-from simharness.consistency.script import (
-    RETRY_PAUSES,
-    Pacing,
-    is_failure,
-    is_success,
-    needs_retry,
-)
+from simharness.consistency.script import RETRY_PAUSES, Pacing, is_failure, is_success, needs_retry
 from simharness.consistency.serial_runs import SerialRuns
 from simharness.consistency.states import new_ids
 from simharness.processes.protocols import http

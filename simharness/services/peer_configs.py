@@ -30,9 +30,7 @@ from simharness.processes.shared import module_search
 from simharness.processes.shared.env_files import fingerprint, variables_of
 from simharness.processes.shared.program_events import EXECUTABLE_KIND
 from simharness.processes.shared.service_events import TEST_PEER
-from simharness.services.scenario_file.runner_settings import (
-    with_runner,
-)
+from simharness.services.scenario_file.runner_settings import with_runner
 from simharness.services.shared.commands import COMMAND_PORT
 from simharness.services.shared.service_table import PROJECT_FILES
 from simharness.services.system.definitions import Service, ServiceSystem, as_tuple, service_words

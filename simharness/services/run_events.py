@@ -22,13 +22,7 @@ from typing import Any
 
 import pytest
 
-from simharness.processes.shared.service_events import (
-    FAULTS_BEGAN,
-    LEADER_NAMED,
-    TEST_IMPORTED,
-    TEST_PEER,
-    Rejection,
-)
+from simharness.processes.shared.service_events import FAULTS_BEGAN, LEADER_NAMED, TEST_IMPORTED, TEST_PEER, Rejection
 from simharness.search.coverage.goals import EFFECT, INJECTED, LEADER, WORK, Goal, GoalKind, Goals
 from simharness.services.coverage import blocks_of, goals_of_reads
 from simharness.services.runtime import NeedsExecutablesError

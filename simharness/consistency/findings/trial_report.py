@@ -12,12 +12,7 @@ from collections.abc import Sequence
 from textwrap import wrap
 from typing import Final, NamedTuple
 
-from simharness.consistency.findings.difference_table import (
-    Table,
-    brief_table_lines,
-    difference_table,
-    table_lines,
-)
+from simharness.consistency.findings.difference_table import Table, brief_table_lines, difference_table, table_lines
 from simharness.consistency.findings.trial_cause import Cause, Rank, TrialStep, best_steps
 from simharness.consistency.findings.trial_log import TrialLog
 from simharness.processes.report.requests import abbreviated

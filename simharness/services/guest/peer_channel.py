@@ -16,10 +16,7 @@ from simharness.processes.guest.stall_gate import STALL_GATE
 from simharness.processes.guest.stall_points import visited_lines
 from simharness.processes.guest.unmocked import protect_logger, protect_modules
 from simharness.processes.shared.program_events import untagged
-from simharness.processes.shared.service_events import (
-    LINES_VISITED,
-    TEST_RETURNED,
-)
+from simharness.processes.shared.service_events import LINES_VISITED, TEST_RETURNED
 from simharness.services.shared.world_requests import REQUEST, GetEvents, GetMore, WorldCall
 
 _log: Final = logging.getLogger(__name__)

@@ -23,18 +23,12 @@ from types import AsyncGeneratorType, GeneratorType, TracebackType
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar, Unpack
 
 from simharness.processes.faults.delays import Stall
-from simharness.processes.guest.outage_errors import (
-    asks_for_retry,
-)
+from simharness.processes.guest.outage_errors import asks_for_retry
 from simharness.processes.guest.stall_gate import STALL_GATE
 from simharness.processes.guest.unmocked import sleep
 from simharness.processes.outages import MAX_SHORT_NS
 from simharness.processes.shared.program_events import untagged
-from simharness.processes.shared.service_events import (
-    EVENTS_READ,
-    FAULTS_BEGAN,
-    TEST_PEER,
-)
+from simharness.processes.shared.service_events import EVENTS_READ, FAULTS_BEGAN, TEST_PEER
 from simharness.services.guest.attempts import (
     Attempts,
     NoResults,

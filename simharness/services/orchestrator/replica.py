@@ -18,16 +18,9 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from simharness.processes.outages import MAX_SHORT_NS, as_lost_worker
-from simharness.processes.shared.program_events import (
-    IS_EXIT,
-    PROGRAM_WAITING,
-    PROGRAM_WORKER,
-    WorkerState,
-)
+from simharness.processes.shared.program_events import IS_EXIT, PROGRAM_WAITING, PROGRAM_WORKER, WorkerState
 from simharness.services.shared.service_table import RestartPolicy
-from simharness.services.shared.world_requests import (
-    ReplicaState,
-)
+from simharness.services.shared.world_requests import ReplicaState
 from simharness.support.units import U63_MAX
 
 

@@ -13,11 +13,7 @@ from typing import Any, Final
 
 from simharness.processes.shared.program_events import PROCESS_KINDS
 from simharness.processes.shared.service_events import TEST_PEER
-from simharness.services.scenario_file.runner_settings import (
-    COMMAND_SETTINGS,
-    is_test_peer,
-    with_runner,
-)
+from simharness.services.scenario_file.runner_settings import COMMAND_SETTINGS, is_test_peer, with_runner
 from simharness.services.shared.service_table import ServiceDecl, ServiceTestDecl
 from simharness.simulator.scenario.scenario import PeerDecl
 from simharness.simulator.scenario_files.error_text import key_shown, quote_text, type_word

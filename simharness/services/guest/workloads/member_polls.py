@@ -26,12 +26,7 @@ from simharness.services.guest.workloads.no_recovery import after_faults, fail_t
 from simharness.services.guest.workloads.settings import WorkloadSettings
 from simharness.services.guest.workloads.status import Status, checked_statuses
 from simharness.services.guest.workloads.status_rules import Rule, StatusRules, Violation, lost_group
-from simharness.services.guest.workloads.verdicts import (
-    checked_judgement,
-    error_of_rule,
-    fail,
-    is_violation,
-)
+from simharness.services.guest.workloads.verdicts import checked_judgement, error_of_rule, fail, is_violation
 from simharness.services.shared.world_requests import GetUptime, Uptime
 from simharness.simulator.checks.histories.operations import Operation
 from simharness.simulator.disk.corruption import FILE_CORRUPTED

@@ -49,20 +49,10 @@ from simharness.services.guest.workloads.no_recovery import (
 )
 from simharness.services.guest.workloads.recording_client import CallError, Recorder, RecordingClient
 from simharness.services.guest.workloads.settings import WorkloadSettings
-from simharness.services.guest.workloads.verdicts import (
-    checked_judgement,
-    error_of_rule,
-    fail,
-    is_violation,
-)
+from simharness.services.guest.workloads.verdicts import checked_judgement, error_of_rule, fail, is_violation
 from simharness.services.guest.workloads.workload import Workload, violation
 from simharness.services.shared.service_table import USUAL_TIMEOUT_SECONDS, round_ns_for
-from simharness.services.shared.world_requests import (
-    AwaitEndOfWork,
-    ExampleInputs,
-    FaultPeriod,
-    GetFaultPeriods,
-)
+from simharness.services.shared.world_requests import AwaitEndOfWork, ExampleInputs, FaultPeriod, GetFaultPeriods
 from simharness.simulator.checks.histories.judgement import Judgement
 from simharness.simulator.checks.histories.operations import Operation
 from simharness.simulator.disk.corruption import FILE_CORRUPTED
