@@ -15,7 +15,7 @@ import hypothesis
 
 ADAPTER = "_hypothesis.py"
 """The modules of this name handle the internals of Hypothesis. Each attribute that they read counts, also without an underscore."""
-_USERS = (ADAPTER, "search/", "stateful/", "services/", "report/", "pytest_plugin/", "cli/")
+_USERS = (ADAPTER, "search/", "stateful/", "services/", "consistency/", "report/", "pytest_plugin/", "cli/")
 """The parts that may import Hypothesis or pytest."""
 _TOP_LEVEL = (*hypothesis.__all__, "strategies", "stateful")  # older versions do not list their submodules
 _PUBLIC_IMPORTS = {

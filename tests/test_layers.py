@@ -163,13 +163,20 @@ def test_a_part_stays_independent(folders: list[str], unwanted: list[str]) -> No
 def test_the_core_does_not_name_its_extensions() -> None:
     """Not even in a string, from which it could load them."""
     extensions = own_package.extensions()
-    assert extensions == ["live", "processes", "services"]
+    assert extensions == ["consistency", "live", "processes", "services"]
     core = [package for package in LEVELS if package not in extensions]
     assert max(LEVELS[package] for package in core) < min(LEVELS[package] for package in extensions)
     reference = re.compile(rf"(simharness[./]|\{{PACKAGE\}})({'|'.join(extensions)})\b")
     assert [
         file for file, text in package_files().items() if file.split("/")[1] in core and reference.search(text)
     ] == []
+
+
+def test_services_do_not_name_the_consistency_check() -> None:
+    """Not even in a string: they find its code through its `Plugin`."""
+    services = {file: text for file, text in package_files().items() if file.startswith("simharness/services/")}
+    assert services
+    assert [file for file, text in services.items() if re.search(r"simharness[./]consistency", text)] == []
 
 
 @pytest.mark.slow
@@ -207,6 +214,7 @@ def test_no_module_imports_itself_through_others() -> None:
         ("simulator/run.py", "from simharness.systems.swim import node", False),
         ("search/judge.py", "from simharness.processes.host import terminal", False),
         ("services/search.py", "from simharness.services.guest.world import World", False),
+        ("services/search.py", "from simharness.consistency.planner import ServicePlanner", False),
         ("services/guest/world.py", "from simharness.processes.guest import hooks", True),
         ("__init__.py", "from simharness.services.guest.world import World", True),
         ("__init__.py", "from simharness.systems.swim import node", False),

@@ -21,11 +21,11 @@ from itertools import combinations, permutations
 from types import SimpleNamespace
 from typing import Any, Final, NamedTuple
 
+from simharness.consistency.observation import Observation, StateRead
+from simharness.consistency.order import Order, Variation
+from simharness.consistency.script import HttpAnswer
+from simharness.consistency.serial_results import oracle_of
 from simharness.processes.shared.table_changes import TableChanges, TableRow
-from simharness.services.consistency.observation import Observation, StateRead
-from simharness.services.consistency.order import Order, Variation
-from simharness.services.consistency.script import HttpAnswer
-from simharness.services.consistency.serial_results import oracle_of
 from simharness.services.shared.service_table import ConsistencyTrial
 
 _STEPS: Final = (

@@ -32,7 +32,9 @@ _VIEWED_MODULES: Final = (
     *("asyncio", "gc", "inspect", "json", "linecache", "logging", "os", "posixpath", "signal", "socket", "sys"),
     *("threading", "time", "traceback", "warnings"),
 )
-_OUR_PACKAGES: Final = ("simharness.processes.", "simharness.services.", "simharness.pytest_plugin.")
+_OUR_PACKAGES: Final = tuple(
+    [f"simharness.{name}." for name in ("processes", "services", "consistency", "pytest_plugin")]
+)
 _SOURCE_READERS: Final = ("linecache", "traceback")
 """Our hooks quote lines of code with these modules, so they get views too."""
 _COPIED_MODULES: Final = ("posixpath", "genericpath", "socket")

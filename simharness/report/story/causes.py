@@ -10,7 +10,7 @@ from typing import Final
 
 from simharness.search.shrink.causes import REDRAWN_RUNS, SEEDS, Cause, Explanation, Needed
 from simharness.simulator.plugins.driver_kind import driver_kind
-from simharness.simulator.plugins.registry import driver_plugin
+from simharness.simulator.plugins.registry import driver_plugins
 from simharness.simulator.scenario.triggers import Triggered, mutation_of
 from simharness.support.units import seconds
 
@@ -72,7 +72,7 @@ def _time_text(cause: Cause) -> str:
         return ""
     if isinstance(cause, Triggered):
         trigger = cause.after
-        if driver_plugin() and (period := driver_kind().periods.get(trigger.event)):
+        if driver_plugins() and (period := driver_kind().periods.get(trigger.event)):
             return f", {seconds(trigger.delay_ns)} into {period} {trigger.nth}"
         of_peers = f" of {', '.join(trigger.peers)}" if trigger.peers else ""
         return f", {seconds(trigger.delay_ns)} after {trigger.counted} {trigger.nth}{of_peers}"

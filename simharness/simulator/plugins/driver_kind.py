@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, cast
 import msgspec
 
 from simharness.simulator.hosts.kind import Kind, KindRegistry
-from simharness.simulator.plugins.registry import driver_plugin
+from simharness.simulator.plugins.registry import driver_plugins
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario
 from simharness.simulator.scenario.triggers import Site, Triggered
@@ -131,12 +131,12 @@ class DriverKind(ABC):
 
 @cache
 def driver_kind() -> DriverKind:
-    """Return the `DriverKind` of the plugin that defines the table `[test]`.
+    """Return the `DriverKind` of the table `[test]`. If a plugin has subclassed it, return that subclass's instance.
 
     Raises:
-        InputError: If there is no such plugin.
+        InputError: If no plugin defines the table.
     """
-    plugin = driver_plugin()
-    if plugin is None or plugin.driver is None:
+    references = [plugin.driver for plugin in driver_plugins() if plugin.driver]
+    if not references:
         raise InputError(file="(scenario)", field="test", rule="this installation has no plugin that runs such a table")
-    return cast("DriverKind", load_reference(plugin.driver, field="test", installed_only=True))
+    return cast("DriverKind", load_reference(references[-1], field="test", installed_only=True))

@@ -3,7 +3,7 @@
 Each hook is a `Hook`, whose type and docstring are the contract. It is defined beside the code that it refines. A plugin names
 its function in `Plugin.hooks`, and that function is imported on first use. docs/internals/architecture.md lists all hooks.
 
-A plugin *takes part* in a scenario if it provides one of its host kinds, or the driver of its table `[test]`.
+A plugin *takes part* in a scenario if it provides one of its host kinds, or a driver of its table `[test]`.
 Only such plugins are asked, except by a caller that has no scenario.
 """
 
@@ -12,7 +12,7 @@ from functools import cache
 from typing import Generic, TypeVar, cast
 
 from simharness.simulator.plugins.plugin import HookName, Plugin
-from simharness.simulator.plugins.registry import driver_plugin, plugin_of_kind, plugins
+from simharness.simulator.plugins.registry import driver_plugins, plugin_of_kind, plugins
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.code_reference import load_reference
 
@@ -26,10 +26,10 @@ class Hook(Generic[_Function]):
         self._name: HookName = name
 
     def of_scenario(self, scenario: Scenario) -> list[_Function]:
-        """Return the functions of the plugins that take part in a scenario. The driver's function comes last."""
+        """Return the functions of the plugins that take part in a scenario. Those of `driver_plugins` come last."""
         owners = [plugin_of_kind(tag) for tag in dict.fromkeys(peer.kind for peer in scenario.peers)]
         if scenario.test is not None:
-            owners.append(driver_plugin())
+            owners += driver_plugins()
         return self._functions(owners)
 
     def of_kind(self, tag: str) -> list[_Function]:

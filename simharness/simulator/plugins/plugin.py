@@ -10,6 +10,7 @@ from typing import Literal, NamedTuple
 from simharness.support.checked import checked
 
 HookName = Literal[
+    "check_block",
     "decode_event",
     "describe_event",
     "coverage",
@@ -18,9 +19,10 @@ HookName = Literal[
     "fault_timing",
     "job_context",
     "report_errors",
+    "service_search",
     "story",
 ]
-"""The hooks of the core; see `hooks.py`."""
+"""The names of all hooks; see `hooks.py`."""
 
 
 @checked
