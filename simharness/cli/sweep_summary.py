@@ -23,11 +23,11 @@ from simharness.cli.default_paths import SWEEPS, default_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.report.coverage_text import ignored_lines
 from simharness.report.record_builder import record_of
+from simharness.report.replay_commands import with_hash_seed
 from simharness.search.coverage.goals import GoalKind
 from simharness.search.coverage.vacuity import missed_goals, why_inconclusive
 from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.options import Options
-from simharness.report.replay_commands import with_hash_seed
 from simharness.search.result import FailureRecord, ResultRecord, SearchVerdict
 from simharness.search.session_options import Session
 from simharness.simulator.bundle.files import write_file

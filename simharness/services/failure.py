@@ -1,4 +1,4 @@
-"""What a service test adds to a failure: its drawn settings, the finding of a consistency check, or remarks on stalls."""
+"""What a service test adds to a failure: its drawn settings, ways to look at a cluster, or remarks on stalls."""
 
 import ast
 import re
@@ -14,7 +14,6 @@ from simharness.processes.shared.program_events import NO_RETURN
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.search.failures import Failure
 from simharness.search.verdict_failure import FailedRun, events_of_kind
-from simharness.services.consistency.findings.trial_failure import trial_failure
 from simharness.services.reach import drawn_settings_of
 from simharness.services.shared.service_table import DEFAULT_STALL_MS, TEST_ARGUMENT, table_of
 from simharness.simulator.hosts.external import WORKLOAD_FAILED
@@ -38,7 +37,7 @@ def refine_failure(failure: Failure, run: FailedRun | None) -> Failure:
     if legend := _address_legend(failure):
         failure = replace(failure, notes=(*failure.notes, legend))
     if test.consistency is not None:
-        return trial_failure(failure, run)
+        return failure  # the hook of the consistency check follows
     if test.pytest is None:
         return failure if run is None else _with_ways_to_look(failure, run)
     name = ast.literal_eval(test.arguments[TEST_ARGUMENT])
