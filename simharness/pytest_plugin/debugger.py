@@ -15,8 +15,9 @@ from typing import Any, Final
 import pytest
 
 from simharness.pytest_plugin.collect import ScenarioFailed
+from simharness.report.failure_text import PropertyFailedError
 from simharness.search import session_options
-from simharness.search.failures import Failure, PropertyFailedError
+from simharness.search.failures import Failure
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED, PROGRAM_FAILED
 from simharness.simulator.run import Run, simulate

@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 from _pytest.skipping import evaluate_xfail_marks  # pytest has no public way to evaluate a marker
 
-from simharness.search.failures import PropertyFailedError, exception_of
+from simharness.report.failure_text import PropertyFailedError
+from simharness.search.failures import exception_of
 
 
 def expectation_of(item: pytest.Item | None) -> Callable[[BaseException], bool] | None:

@@ -24,11 +24,12 @@ import pytest
 from simharness.pytest_plugin import session_state
 from simharness.pytest_plugin.reports import SMALLER_FILE, Report, Reports, as_longrepr, format_reports
 from simharness.report import artefacts
+from simharness.report.failure_text import PropertyFailedError
 from simharness.report.record_builder import record_of, write_records
 from simharness.search import session_options
 from simharness.search.distinct_failures import is_expected
 from simharness.search.failure_paths import folder
-from simharness.search.failures import Failure, PropertyFailedError
+from simharness.search.failures import Failure
 from simharness.search.result import ResultRecord, SearchResult
 from simharness.search.session_options import Session
 from simharness.support.errors import RefusedError

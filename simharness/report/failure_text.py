@@ -11,6 +11,7 @@ To add a labelled line, edit `_full_ending`, and also `brief_ending` if the shor
 
 import shlex
 from collections.abc import Sequence
+from functools import cache
 from typing import Final
 
 from simharness.report.printed_steps import printed_steps
@@ -18,8 +19,8 @@ from simharness.report.replay_commands import best_replay_line, look_lines, repl
 from simharness.report.story.failure_history import History, HistoryRow, history_lines
 from simharness.report.story.record_text import describe_event
 from simharness.search.failure_paths import REPORT, folder, scenario_path
-from simharness.search.failures import Failure, PropertyFailedError, failed_class, with_replayed_steps
-from simharness.search.session_options import Session
+from simharness.search.failures import Failure, with_replayed_steps
+from simharness.search.session_options import Session, current
 from simharness.simulator.checks.claims import (
     milliseconds,
 )
@@ -40,9 +41,31 @@ _KNOWN: Final = (
 )
 
 
+class PropertyFailedError(AssertionError):
+    """A property does not hold. The text contains everything that is needed to replay it."""
+
+    def __init__(self, failure: Failure, text: str) -> None:
+        self.failure = failure
+        super().__init__(text)
+
+
+@cache
+def _failed_class(kind: str) -> type[PropertyFailedError]:
+    """Return the exception type of a failure kind, so that pytest's summary names the kind."""
+    name = "".join(part.capitalize() for part in kind.rpartition(":")[2].split("_")) + "Failed"
+    return type(name, (PropertyFailedError,), {"__doc__": f"The failure kind `{kind}`.", "__module__": __name__})
+
+
 def failure_error(failure: Failure, session: Session) -> PropertyFailedError:
     """Return the exception that reports a failure."""
-    return failed_class(failure.kind)(failure, describe(failure, session))
+    return _failed_class(failure.kind)(failure, describe(failure, session))
+
+
+def fail_test_with(failure: Failure | None) -> None:
+    """Raise the `PropertyFailedError` of the failure that a search has returned, if it has returned one."""
+    __tracebackhide__ = True
+    if failure is not None:
+        raise failure_error(failure, current())
 
 
 def describe(

@@ -10,14 +10,13 @@ subclass in `Searchable.distinct_failures`.
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from simharness.report.failure_text import failure_error
 from simharness.search.failures import Failure
 from simharness.search.session_options import Session
 
 
 def is_expected(failure: Failure, session: Session) -> bool:
     """Tell whether the `xfail` marker of the running test names this failure."""
-    return session.expects is not None and session.expects(failure_error(failure, session))
+    return session.expects is not None and session.expects(failure)
 
 
 def goes_on_after(failure: Failure, session: Session) -> bool:

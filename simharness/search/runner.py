@@ -15,9 +15,8 @@ The result is marked as finished only at the end, so an error or interrupt canno
 A *known failure* was saved by an earlier session. Rechecking it may *repeat* the search that found
 it, so one test can run several search loops, which all add to the same `SearchResult`.
 
-A loop delivers failures in two ways. It raises `PropertyFailedError` for a failure that ends the
-search. With `--sim-keep-going`, or if an `xfail` marker *expects* the failure, it only stores the
-failure in the result and continues. `_find_failing_example` handles both.
+A loop returns the failure that ends the search. With `--sim-keep-going`, or if an `xfail` marker *expects* a failure,
+it only stores that failure in the result and continues. The caller of `search` words the failure, and raises it.
 """
 
 from collections.abc import Collection, Iterable
@@ -25,18 +24,17 @@ from contextlib import nullcontext
 
 from msgspec.structs import replace
 
-from simharness.report.failure_text import failure_error
 from simharness.search import session_options
 from simharness.search.coverage.goals import EFFECT
 from simharness.search.coverage.vacuity import missed_counters, why_vacuous
 from simharness.search.determinism.final_check import FinalCheck
 from simharness.search.distinct_failures import deciding_failure, goes_on_after, is_expected
 from simharness.search.example.step import is_skip
-from simharness.search.failures import Failure, PropertyFailedError
+from simharness.search.failures import Failure
 from simharness.search.known_failures import KnownFailures
 from simharness.search.loop import RestartError, Searchable, run_examples
 from simharness.search.options import Options
-from simharness.search.result import SearchResult, SearchVerdict
+from simharness.search.result import SearchVerdict
 from simharness.search.session_options import Caller, Session
 from simharness.search.settings import with_search_seed
 from simharness.search.unshared_imports import StaleImportRestart
@@ -46,11 +44,10 @@ from simharness.support.run_context.process_snapshots import disabling_snapshots
 from simharness.support.run_context.source_watch import watching_sources
 
 
-def search(test: Searchable) -> SearchResult:
-    """Search for a failure, and return the result. The session keeps the result even after an exception.
+def search(test: Searchable) -> Failure | None:
+    """Return the failure with which a test must end, if any. The session has the result, even after an exception.
 
     Raises:
-        PropertyFailedError: If an example fails.
         DamagedRecordError: If the file of the known failures cannot be read.
     """
     __tracebackhide__ = True
@@ -62,7 +59,7 @@ def search(test: Searchable) -> SearchResult:
             session.unshared_peers.clear()
 
 
-def _run_with_restarts(test: Searchable, session: Session, caller: Caller | None) -> SearchResult:
+def _run_with_restarts(test: Searchable, session: Session, caller: Caller | None) -> Failure | None:
     __tracebackhide__ = True
     while True:
         try:
@@ -76,27 +73,23 @@ def _run_with_restarts(test: Searchable, session: Session, caller: Caller | None
         session.discard_latest_result()
 
 
-def search_each(tests: Iterable[Searchable]) -> None:
-    """Run several searches of one test. Carry on after an expected failure, or with `--sim-keep-going`.
-
-    Raises:
-        PropertyFailedError: If an example fails.
-    """
+def search_each(tests: Iterable[Searchable]) -> Failure | None:
+    """Like `search`, for several searches of one test. Carry on after an expected failure, or with `--sim-keep-going`."""
     __tracebackhide__ = True
     session = session_options.current()
     failures: list[Failure] = []
     for test in tests:
         try:
-            search(test)
-        except PropertyFailedError as error:
-            if not goes_on_after(error.failure, session):
-                raise
-            failures.append(error.failure)
+            failure = search(test)
         except BaseException as error:
             if not _would_hide(error, failures, session):
                 raise
-    if (failure := deciding_failure(failures, session)) is not None:
-        raise failure_error(failure, session)
+            continue
+        if failure is not None:
+            if not goes_on_after(failure, session):
+                return failure
+            failures.append(failure)
+    return deciding_failure(failures, session)
 
 
 def _would_hide(error: BaseException, failures: Collection[Failure], session: Session) -> bool:
@@ -128,41 +121,39 @@ class _Search:
         self._started_searches: list[Options] = []
         """The options of each search loop so far: first the repeats, then the main search."""
 
-    def run(self) -> SearchResult:
-        """Reach a verdict, and update the known failures accordingly."""
+    def run(self) -> Failure | None:
+        """Reach a verdict, update the known failures accordingly, and return the deciding failure."""
         __tracebackhide__ = True
         try:
-            self._reach_verdict()
+            failure = self._reach_verdict()
         except Exception as error:
-            self._remember(error)
+            # Without a started search, a replay has raised the error, and its record stays.
+            is_about_test = not (is_interrupt(error) or isinstance(error, UnavailableError | RestartError))
+            if self._known and self._started_searches and is_about_test:
+                self._known.remember_error(self._started_searches[-1])
             raise
-        if self._known and self._result.verdict is SearchVerdict.PASS:
+        if self._known and failure is not None:
+            self._known.remember(failure)
+        elif self._known and self._result.verdict is SearchVerdict.PASS:
             self._known.forget(self._started_searches[-1])
-        return self._result
+        return failure
 
-    def _remember(self, error: Exception) -> None:
-        if self._known is None or is_interrupt(error) or isinstance(error, UnavailableError | RestartError):
-            return
-        if isinstance(error, PropertyFailedError):
-            self._known.remember(error.failure)
-        elif self._started_searches:  # otherwise a replay raised the error, and its record stays
-            self._known.remember_error(self._started_searches[-1])
-
-    def _reach_verdict(self) -> None:
+    def _reach_verdict(self) -> Failure | None:
         __tracebackhide__ = True
         failure = self._find_failing_example()
         if failure is not None:
-            raise self._store_failure(self._final_check.with_process_difference(failure))
+            return self._store_failure(self._final_check.with_process_difference(failure))
         self._check_goals()
-        if not self._result.untested:
-            self._check_determinism()
+        if not self._result.untested and (failure := self._check_determinism()):
+            return failure
         self._result.is_finished = True
+        return None
 
-    def _store_failure(self, failure: Failure) -> PropertyFailedError:
-        """Add the failure that ends the test to the result, and return the error to raise."""
+    def _store_failure(self, failure: Failure) -> Failure:
+        """Add the failure that ends the test to the result, and return it."""
         failure = failure.with_discovery(runtime=self._test.runtime)
         self._result.failures[failure.discovery.number] = failure
-        return failure_error(failure, self._session)
+        return failure
 
     def _find_failing_example(self) -> Failure | None:
         __tracebackhide__ = True
@@ -171,54 +162,52 @@ class _Search:
             main_options = replace(main_options, history=self._history_file.start_of(main_options))
         self._result.options = main_options.words()
         try:
-            if self._known:
-                main_options = self._recheck_known_failures(self._known, main_options)
-            self._run_examples(main_options)
-        except PropertyFailedError as error:
-            # A failure that user code raised has bypassed the judge, and has no options yet.
-            latest_options = self._started_searches[-1] if self._started_searches else main_options
-            options = error.failure.discovery.options or latest_options
-            # The summary names the search that found the failure, even if it was only replayed.
-            self._result.options = options.words()
-            return error.failure.with_discovery(options=options)
+            following = self._recheck_known_failures(self._known, main_options) if self._known else main_options
+            failure = following if isinstance(following, Failure) else self._run_examples(following)
+            if failure is not None:
+                # The summary names the search that found the failure, even if it was only replayed.
+                self._result.options = (failure.discovery.options or main_options).words()
+                return failure
         except BaseException as error:
             if not _would_hide(error, self._result.failures.values(), self._session):
                 raise
             self._result.notes.append(f"the search ended early: {error}")
         return deciding_failure(self._result.failures.values(), self._session)
 
-    def _recheck_known_failures(self, known: KnownFailures, main_options: Options) -> Options:
-        """Replay the known failures and repeat their searches. Return the options for the main search."""
+    def _recheck_known_failures(self, known: KnownFailures, main_options: Options) -> Options | Failure:
+        """Replay the known failures and repeat their searches. Return the options for the main search, unless one fails."""
         __tracebackhide__ = True
         session = self._session
         try:
             plan = known.replay_and_plan(main_options)
+            if isinstance(plan, Failure):
+                return plan
             for options in plan.repeats:
                 note = f"repeats the search that failed earlier: {' '.join(options.words())}"
                 self._result.notes.append(note)
                 if options != plan.main:
                     session.observer.announce(f"{self._test.name}: {note}\n  To skip it, remove {session.known_file}")
-                    self._run_examples(options)
+                    failure = self._run_examples(options)
                     # Compare now, before the next search replaces the largest example.
-                    if plan.compares_processes and not self._result.failures:
-                        self._check_determinism()
+                    if failure is None and plan.compares_processes and not self._result.failures:
+                        failure = self._check_determinism()
+                    if failure is not None:
+                        return failure
             return plan.main
         finally:
             self._result.counts.known_examples = self._result.counts.examples
 
-    def _run_examples(self, options: Options) -> None:
+    def _run_examples(self, options: Options) -> Failure | None:
         __tracebackhide__ = True
         self._started_searches.append(options)
         self._result.options = options.words()
         self._result.determinism.begin_search_loop()
         try:
             with disabling_snapshots() if options.no_snapshots else nullcontext():
-                failure = run_examples(self._test, options)
+                return run_examples(self._test, options)
         finally:
             if self._history_file:
                 self._history_file.add(options)
-        if failure is not None:
-            raise failure_error(failure, self._session)
 
     def _check_goals(self) -> None:
         """Record what the examples have left untested, which makes the verdict Inconclusive."""
@@ -235,8 +224,8 @@ class _Search:
             missed = missed_counters(result.requires, result.counters, result.injected)
             result.untested += [f"{line}. Run more examples, or stop requiring that" for line in missed]
 
-    def _check_determinism(self) -> None:
-        __tracebackhide__ = True
+    def _check_determinism(self) -> Failure | None:
         failure = self._final_check.find_nondeterminism()
-        if failure is not None:
-            raise self._store_failure(failure.with_discovery(options=self._started_searches[-1]))
+        if failure is None:
+            return None
+        return self._store_failure(failure.with_discovery(options=self._started_searches[-1]))

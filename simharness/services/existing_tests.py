@@ -22,6 +22,7 @@ from msgspec import structs
 from simharness.processes.executable.tracer_process import tracer
 from simharness.processes.shared.program_events import EXECUTABLE_KIND, PROGRAM_KIND, is_verdict, program_output
 from simharness.processes.shared.service_events import TEST_REJECTED, TEST_RETURNED, Rejection
+from simharness.report.failure_text import fail_test_with
 from simharness.search.draws.numbers import seeds
 from simharness.search.loop import Searchable
 from simharness.search.runner import search
@@ -91,7 +92,7 @@ def search_existing(test: ExistingTest, on_unexpected_pass: Callable[[str], obje
             return defaultdict(list, {**events, TEST_REJECTED: rejections})
         return events
 
-    search(_make_searchable(test, check))
+    fail_test_with(search(_make_searchable(test, check)))
 
 
 def _reinterpret_under_stalls(rejection: Mapping[str, Any]) -> Mapping[str, Any]:

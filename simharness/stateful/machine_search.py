@@ -23,6 +23,7 @@ from unittest import TestCase
 
 from hypothesis import settings
 
+from simharness.report.failure_text import fail_test_with
 from simharness.search.draws._hypothesis import EXAMPLES, REPRODUCE_FAILURE, SEED
 from simharness.search.runner import search
 from simharness.search.settings import OwnSettings, SearchSettings, SettingError, changed_settings, sizes_of
@@ -55,7 +56,7 @@ def _search_machine(machine: Any, given: settings | None) -> None:
     functions = [member for member in members if isinstance(member, FunctionType)]
     if any(hasattr(item, EXAMPLES) for item in (machine, *functions)):
         raise SettingError(f"{machine.name}: {_NO_EXAMPLES}")
-    search(searchable_machine(machine, given))
+    fail_test_with(search(searchable_machine(machine, given)))
 
 
 def searchable_machine(machine: Any, given: settings | None = None) -> SearchableProperty:

@@ -10,8 +10,8 @@ import pytest
 from hypothesis.stateful import rule
 
 import simharness as sim
+from simharness.report.failure_text import PropertyFailedError
 from simharness.search import session_options
-from simharness.search.failures import PropertyFailedError
 from simharness.search.options import FIX, Options
 from simharness.search.result import SearchResult
 from simharness.support.errors import InputError

@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from properties.real.libraries.known_bugs import ENTRIES, known_bug
-from simharness.search.failures import Failure, PropertyFailedError
+from simharness.report.failure_text import PropertyFailedError
+from simharness.search.failures import Failure
 from tests.stateful.running import project, run_pytest
 
 pytestmark = pytest.mark.slow

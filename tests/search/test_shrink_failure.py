@@ -9,10 +9,11 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness import SimulationMachine, fault, faults, meshes
+from simharness.report.failure_text import PropertyFailedError
 from simharness.search import judge, judge_run, session_options, shrinking
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.failure_paths import folder_name
-from simharness.search.failures import Failure, PropertyFailedError
+from simharness.search.failures import Failure
 from simharness.search.options import Options
 from simharness.search.session_options import Observer
 from simharness.simulator.checks.counts import EventCount

@@ -13,8 +13,8 @@ from typing import NamedTuple
 import pytest
 
 from simharness.processes.executable.command import find_program
+from simharness.report.failure_text import PropertyFailedError
 from simharness.search import session_options
-from simharness.search.failures import PropertyFailedError
 from simharness.search.options import Options
 from simharness.search.workers import Workers
 from simharness.simulator.plugins.registry import KINDS

@@ -10,8 +10,8 @@ import pytest
 
 import simharness as sim
 from simharness.cli.main import main
+from simharness.report.failure_text import PropertyFailedError
 from simharness.search import session_options
-from simharness.search.failures import PropertyFailedError
 from simharness.search.options import Options
 from simharness.search.workers import Workers, available_cores
 from simharness.services.fault_coverage import fault_coverage

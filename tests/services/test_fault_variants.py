@@ -7,9 +7,9 @@ import simharness as sim
 from simharness.processes.report.program_report import program_report
 from simharness.processes.report.signal_spans import with_exits
 from simharness.processes.shared.interactions import INTERACTION, interaction_of
+from simharness.report.failure_text import PropertyFailedError
 from simharness.report.story.fault_spans import faults_of
 from simharness.search import session_options
-from simharness.search.failures import PropertyFailedError
 from simharness.search.options import Options
 from simharness.search.shrink.passes import faults_with_ends
 from simharness.services.faults.fault_blocks import forbidden_faults

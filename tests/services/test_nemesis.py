@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.report.failure_text import PropertyFailedError
 from simharness.search import session_options
 from simharness.search.coverage.vacuity import missed_goals
-from simharness.search.failures import PropertyFailedError
 from simharness.search.options import Options
 from simharness.services.faults.fault_blocks import forbidden_faults
 from simharness.services.faults.long_faults import fault_lengths_ns

@@ -18,9 +18,10 @@ from simharness.processes.shared.interactions import (
     Site,
     interaction_of,
 )
+from simharness.report.failure_text import PropertyFailedError
 from simharness.search import session_options
 from simharness.search.draws._hypothesis import draw_from
-from simharness.search.failures import Failure, PropertyFailedError
+from simharness.search.failures import Failure
 from simharness.search.options import DEV, FIX, Options
 from simharness.services.fault_coverage import not_tried
 from simharness.services.faults.fault_list import EntryStatus, FaultList

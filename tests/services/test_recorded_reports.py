@@ -11,9 +11,10 @@ from simharness.processes.executable.cold_run import ColdRun
 from simharness.processes.executable.kind import ExecutableHost
 from simharness.processes.tracer.shared.protocol import Boot
 from simharness.report.artefacts import path_of, write_failure
+from simharness.report.failure_text import PropertyFailedError
 from simharness.search import session_options
 from simharness.search.determinism.process_comparison import _in_new_processes
-from simharness.search.failures import Failure, PropertyFailedError
+from simharness.search.failures import Failure
 from simharness.search.judge_run import judge_example, run_example
 from simharness.search.options import Options
 from simharness.search.session_options import Session

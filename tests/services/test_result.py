@@ -1,7 +1,6 @@
 """What the result of a service test adds to the summary and the search page."""
 
 import pytest
-from simharness.services.report.summary import summarise_existing_tests
 
 import simharness as sim
 from simharness.processes.shared.service_events import FAULTS_BEGAN, FAULTS_ENDED, TEST_PEER
@@ -9,6 +8,7 @@ from simharness.search.coverage.counters import IGNORED, RunCoverage
 from simharness.search.result import SearchResult
 from simharness.services.coverage import add_coverage
 from simharness.services.faults.fault_list import FaultList
+from simharness.services.pytest_plugin.summary import summarise_existing_tests
 from simharness.services.search_page import draw_search
 from simharness.simulator.engine.records import EventRecord
 from tests.stateful.running import explore, record

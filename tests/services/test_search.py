@@ -12,10 +12,10 @@ from hypothesis import reproduce_failure
 from hypothesis import strategies as st
 
 import simharness as sim
+from simharness.report.failure_text import PropertyFailedError
 from simharness.search import session_options
 from simharness.search.coverage.goals import EFFECT
 from simharness.search.coverage.vacuity import missed_goals
-from simharness.search.failures import PropertyFailedError
 from simharness.search.options import FIX, Options
 from simharness.search.settings import SettingError
 from simharness.services.faults.planned_example import PlannedExample

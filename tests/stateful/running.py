@@ -7,9 +7,9 @@ from importlib.metadata import entry_points
 from pathlib import Path
 
 import simharness as sim
+from simharness.report.failure_text import PropertyFailedError
 from simharness.report.record_builder import record_of
 from simharness.search import session_options
-from simharness.search.failures import PropertyFailedError
 from simharness.search.options import DEV, Options
 from simharness.search.result import ResultRecord, SearchResult
 from simharness.search.settings import SearchSettings, choose_settings

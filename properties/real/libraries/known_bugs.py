@@ -8,7 +8,7 @@ from typing import Final
 import pytest
 
 from properties.real.entries import read_folder
-from simharness.search.failures import PropertyFailedError
+from simharness.report.failure_text import PropertyFailedError
 from simharness.simulator.scenario_files.requirements import unmet_requirements
 
 

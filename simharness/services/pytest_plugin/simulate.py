@@ -26,7 +26,7 @@ from simharness.services.existing_tests import CannotSimulate, ExistingTest, sea
 from simharness.services.pytest_plugin.inner_options import inner_arguments, run_once
 from simharness.services.pytest_plugin.local_servers import system_of_config
 from simharness.services.pytest_plugin.settings import ENV_INI, is_service_test
-from simharness.services.report.summary import summarise_existing_tests
+from simharness.services.pytest_plugin.summary import summarise_existing_tests
 from simharness.services.shared.service_table import DEFAULT_STALL_MS, PytestDecl
 from simharness.stateful.machine import SimulationMachine
 from simharness.support.errors import RefusedError, UnavailableError

@@ -9,8 +9,8 @@ import simharness as sim
 from simharness.processes.tracer.abi import aarch64
 from simharness.processes.tracer.abi.auxvec import AT_HWCAP, AT_HWCAP2
 from simharness.processes.tracer.abi.native import CALL_NUMBERS, IS_ARM
+from simharness.report.failure_text import PropertyFailedError
 from simharness.search import session_options
-from simharness.search.failures import PropertyFailedError
 from simharness.search.options import FIX, Options
 from tests.documents import ROOT
 from tests.processes.executable.support import needs, python, run

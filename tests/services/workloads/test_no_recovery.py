@@ -9,8 +9,8 @@ import simharness as sim
 from simharness.processes.report.stacks import Stack
 from simharness.pytest_plugin.reports import Reports
 from simharness.report.artefacts import path_of, with_saved_pass
+from simharness.report.failure_text import PropertyFailedError
 from simharness.search import session_options
-from simharness.search.failures import PropertyFailedError
 from simharness.search.options import FIX, Options
 from simharness.search.session_options import Session
 from simharness.services.examination import _stack_rows

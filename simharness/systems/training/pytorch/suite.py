@@ -17,6 +17,7 @@ from typing import Final
 import msgspec
 import pytest
 
+from simharness.report.failure_text import fail_test_with
 from simharness.search import judge as search_judge
 from simharness.search import session_options
 from simharness.search.coverage.goals import CLAIM, Goal, GoalKind
@@ -430,7 +431,7 @@ def properties(job: Job, *, without: Collection[str] = ()) -> type:
             __tracebackhide__ = True
             is_xfail = request.node.get_closest_marker("xfail") is not None
             try:
-                search(job_property(name=request.node.name, claim=claim, is_xfail=is_xfail))
+                fail_test_with(search(job_property(name=request.node.name, claim=claim, is_xfail=is_xfail)))
             except ClaimFailedError as violation:
                 raise _failure(str(violation)) from None
 
