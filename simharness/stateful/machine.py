@@ -34,24 +34,23 @@ from simharness.search.draws.numbers import pick
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.effects import Effects
-from simharness.search.faults.strategies import faults_of_kind
 from simharness.search.loop import EXAMPLE_DISPATCHES, EXAMPLE_PENDING
 from simharness.search.options import DEFAULT_MAX_EXAMPLES
 from simharness.search.settings import DEFAULT_MAX_STEPS, SettingError
 from simharness.search.verdict_failure import failure_from_verdicts
 from simharness.simulator.hosts.host import Answer
 from simharness.simulator.hosts.kind import Kind
-from simharness.simulator.plugins import fault_classes, registry
+from simharness.simulator.plugins import fault_classes
 from simharness.simulator.run import load
 from simharness.simulator.scenario.faults.command import GiveCommand, to_toml_value
-from simharness.simulator.scenario.mutations import LastingFault, Mutation
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario.triggers import Triggered
 from simharness.stateful import _hypothesis
 from simharness.stateful._hypothesis import Rules, rules_of
-from simharness.stateful.after_events import triggered
 from simharness.stateful.can_fail import can_fail
 from simharness.stateful.fault_policy import FaultPolicy
+from simharness.stateful.fault_rules import fault_rule, from_machine, triggered
 from simharness.stateful.machine_example import AssertionFailedError, MachineExample, Setup
 from simharness.stateful.machine_search import MIN_STEPS, limits_of, test_case_of
 from simharness.stateful.read_only import Hosts
@@ -60,18 +59,9 @@ from simharness.stateful.steps.runner import StepRunner
 from simharness.stateful.time_stepper import TimeStepper
 from simharness.stateful.validate_property import first_error
 from simharness.support.canonical_json import unwritable
-from simharness.support.code_reference import load_reference
-from simharness.support.errors import ArgumentError, InputError, choose
+from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import shown
 from simharness.support.units import NS_PER_MS
-
-_NO_SCHEDULED_END: Final = st.just(0)
-"""The `lasts_ms` of a fault that stays until another rule or the quiet phase ends it."""
-
-
-def _from_machine(get: "Callable[[SimulationMachine], st.SearchStrategy[Any]]") -> st.SearchStrategy[Any]:
-    """Return a strategy that the running machine provides."""
-    return st.runner().flatmap(get)
 
 
 @composite
@@ -91,34 +81,7 @@ def peers(kind: Kind | str | None = None) -> st.SearchStrategy[str]:
         ...     def read(self, client, key):
         ...         self.call(client, "get", key)
     """
-    return _from_machine(lambda machine: pick(SimulationMachine.peers(machine, kind)))
-
-
-def _lengths_ms(allowed: Faults) -> st.SearchStrategy[int]:
-    """Return a strategy for the `lasts_ms` of a lasting fault."""
-    return allowed.duration_ms if allowed.is_limited else _NO_SCHEDULED_END | allowed.duration_ms
-
-
-@cache
-def _fault_rule(kind: str) -> Any:
-    """Return the rule that injects faults of one kind. A subclass may override it."""
-
-    def inject(self: "SimulationMachine", fault: Mutation, lasts_ms: int = 0) -> None:
-        self.inject(fault, lasts_ms)
-
-    inject.__name__ = re.sub(r"\W", "_", kind)  # Hypothesis needs an identifier
-    inject.__doc__ = f"Inject a `{kind}` now (§5.5)."
-    fault = _from_machine(
-        lambda machine: faults_of_kind(kind, machine.faults, machine.run.fault_state, machine.run.now_ns)
-    )
-    if not issubclass(fault_classes.fault_class(kind), LastingFault):
-        as_rule: Any = rule(fault=fault)
-    else:
-        as_rule = rule(fault=fault, lasts_ms=_from_machine(lambda machine: _lengths_ms(machine.faults)))
-    when_allowed = precondition(
-        lambda self: self._policy.has_drawn_times() and self.may(fault_classes.fault_class(kind))
-    )
-    return when_allowed(as_rule(inject))
+    return from_machine(lambda machine: pick(SimulationMachine.peers(machine, kind)))
 
 
 class SimulationMachine(RuleBasedStateMachine):
@@ -219,11 +182,11 @@ class SimulationMachine(RuleBasedStateMachine):
         """Enable the built-in rules that `faults` allows, and set the others to None. Keep overrides."""
         cls._fault_rule_names = tuple(dict.fromkeys((*cls._fault_rule_names, *cls.faults.kinds)))
         for kind in cls._fault_rule_names:
-            built_in_rule = _fault_rule(kind)
+            built_in_rule = fault_rule(kind)
             if getattr(cls, kind, None) in (None, built_in_rule):
                 setattr(cls, kind, built_in_rule if kind in cls.faults.kinds else None)
         cls._own_fault_rules = tuple(
-            [kind for kind in cls._fault_rule_names if getattr(cls, kind) not in (None, _fault_rule(kind))]
+            [kind for kind in cls._fault_rule_names if getattr(cls, kind) not in (None, fault_rule(kind))]
         )
         if cls.after_event in (None, _AFTER_EVENT):
             has_triggers = cls.faults.has_triggers and bool(cls.faults.kinds)
@@ -474,7 +437,7 @@ class SimulationMachine(RuleBasedStateMachine):
         return {}
 
     @precondition(lambda self: self.now_ns < self._last_ns)
-    @rule(ms=_from_machine(lambda machine: machine._advance_durations_ms()))  # noqa: SLF001  # its own class
+    @rule(ms=from_machine(lambda machine: machine._advance_durations_ms()))  # noqa: SLF001  # its own class
     def advance(self, ms: int, ns: int = 0) -> None:
         """Advance virtual time by `ms` milliseconds and `ns` nanoseconds. This is a built-in rule; your rules may call it too.
 
@@ -506,7 +469,7 @@ class SimulationMachine(RuleBasedStateMachine):
         """
 
     @precondition(lambda self: self._kinds_after_event)
-    @rule(fault=_from_machine(lambda self: self._triggered_faults))
+    @rule(fault=from_machine(lambda self: self._triggered_faults))
     def after_event(self, fault: tuple[Triggered, ...]) -> None:
         """Inject a fault that follows an event.
 
@@ -620,22 +583,7 @@ class SimulationMachine(RuleBasedStateMachine):
 
 
 def _is_built_in(function: Callable[..., Any]) -> bool:
-    return function.__module__ in (__name__, RuleBasedStateMachine.__module__)
+    return function.__module__ in (__name__, fault_rule.__module__, RuleBasedStateMachine.__module__)
 
 
 _AFTER_EVENT: Final = SimulationMachine.after_event
-
-
-def property_named(name: str) -> type[SimulationMachine]:
-    """Load the property that a plugin has registered under `name`.
-
-    Raises:
-        InputError: If there is none, or if it cannot be loaded.
-    """
-    plugin = registry.plugin_with("properties", choose(name, registry.names("properties"), what="property"))
-    assert plugin is not None
-    machine = load_reference(plugin.properties[name], field=f"property {name}")
-    if not (isinstance(machine, type) and issubclass(machine, SimulationMachine)):
-        problem = "must be a subclass of SimulationMachine"
-        raise InputError(file=plugin.properties[name], field=f"property {name}", rule=problem)
-    return machine

@@ -20,12 +20,13 @@ from simharness.search.judge_run import Example
 from simharness.search.settings import choose_settings
 from simharness.search.shrink.origin import Origin
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
+from simharness.simulator.plugins import registry
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.stateful.example_loop import SearchableProperty
 from simharness.stateful.machine import SimulationMachine
 from simharness.stateful.machine_search import searchable_machine
-from simharness.support.code_reference import reference_of
-from simharness.support.errors import ArgumentError, InputError, SimharnessError
+from simharness.support.code_reference import load_reference, reference_of
+from simharness.support.errors import ArgumentError, InputError, SimharnessError, choose
 from simharness.support.interrupts import is_interrupt, runner_exceptions
 from simharness.support.process_state import side_effects_limited
 from simharness.support.safe_repr import describe_exception
@@ -103,6 +104,21 @@ def _example_strategy(test: SearchableProperty) -> st.SearchStrategy[DrawnExampl
         return DrawnExample(example.run.scenario, example.limits, ran=example, origin=outcome.origin)
 
     return examples()
+
+
+def property_named(name: str) -> type[SimulationMachine]:
+    """Load the property that a plugin has registered under `name`.
+
+    Raises:
+        InputError: If there is none, or if it cannot be loaded.
+    """
+    plugin = registry.plugin_with("properties", choose(name, registry.names("properties"), what="property"))
+    assert plugin is not None
+    machine = load_reference(plugin.properties[name], field=f"property {name}")
+    if not (isinstance(machine, type) and issubclass(machine, SimulationMachine)):
+        problem = "must be a subclass of SimulationMachine"
+        raise InputError(file=plugin.properties[name], field=f"property {name}", rule=problem)
+    return machine
 
 
 def examples_of(target: str, test: Any) -> SeededExamples:

@@ -50,8 +50,7 @@ from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario.scenario import Scenario, mutation_counts
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.scenario_secrets import secrets_of
-from simharness.stateful.machine import property_named
-from simharness.stateful.seeded_examples import SEPARATOR, DrawnExample, examples_of
+from simharness.stateful.seeded_examples import SEPARATOR, DrawnExample, examples_of, property_named
 from simharness.support.code_reference import load_reference
 from simharness.support.run_context.process_snapshots import using_snapshots
 from simharness.support.run_context.recording import Recording, from_recording, using_recording

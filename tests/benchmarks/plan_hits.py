@@ -13,8 +13,7 @@ from unittest import mock
 import simharness as sim
 from simharness.simulator.scenario.assertions import worst_outcome
 from simharness.stateful.fault_policy import FaultPolicy
-from simharness.stateful.machine import property_named
-from simharness.stateful.seeded_examples import SeededExamples
+from simharness.stateful.seeded_examples import SeededExamples, property_named
 from simharness.systems.raft.checks import one_leader_per_term, same_commands_applied
 from simharness.systems.raft.planted_bugs import BUGS
 from simharness.systems.raft.strategies import LINK, clusters

@@ -43,7 +43,7 @@ class NothingLost(sim.SimulationMachine):
 _RAFT = """
 from hypothesis.stateful import invariant
 import simharness as sim
-from simharness.stateful.machine import property_named
+from simharness.stateful.seeded_examples import property_named
 
 class HasNoBug(sim.SimulationMachine):
     scenarios, max_duration_ms, max_examples = property_named("raft_under_faults").scenarios, 10, 1

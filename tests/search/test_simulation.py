@@ -19,8 +19,7 @@ from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from simharness.simulator.scenario.mutations import kind_of
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
-from simharness.stateful.machine import property_named
-from simharness.stateful.seeded_examples import SeededExamples
+from simharness.stateful.seeded_examples import SeededExamples, property_named
 from simharness.support.units import NS_PER_MS, NS_PER_S
 from simharness.systems.swim.assertions import AllAliveAt, ConvergenceAfter, NoFlapWhileProbesOk, PeerDetectedDeadWithin
 from simharness.systems.swim.strategies import swim_meshes

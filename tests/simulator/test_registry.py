@@ -11,7 +11,7 @@ import pytest
 from simharness.simulator.disk.corruption import FILE_CORRUPTED
 from simharness.simulator.engine.records import CALL_INTERRUPTED, ENGINE_EVENTS, HOST_HALTED
 from simharness.simulator.plugins import registry
-from simharness.stateful.machine import property_named
+from simharness.stateful.seeded_examples import property_named
 from simharness.support.code_reference import load_reference
 from simharness.systems.echo.kind import KIND as ECHO
 from simharness.systems.parity_stub.kind import KIND as PARITY_STUB

@@ -40,7 +40,7 @@ def injected(monkeypatch):
             machine = caller.f_locals.get("self")
             rules = [item.function.__name__ for item in getattr(machine, "rules", ())]
             # The rules of all built-in faults share one function.
-            if caller.f_code.co_name in rules or caller.f_code.co_qualname == "_fault_rule.<locals>.inject":
+            if caller.f_code.co_name in rules or caller.f_code.co_qualname == "fault_rule.<locals>.inject":
                 found.extend((fault, fault is machine._proposal) for fault in faults)
             return original(self, *faults, **options)
 

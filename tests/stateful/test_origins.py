@@ -22,7 +22,7 @@ from simharness.simulator.scenario.links import LinkRef
 from simharness.simulator.scenario.scenario import Scenario, ShrinkLimits, faults_of
 from simharness.simulator.scenario.triggers import mutation_of
 from simharness.simulator.scenario_files.loader import loads
-from simharness.stateful.machine import property_named
+from simharness.stateful.seeded_examples import property_named
 from simharness.support.units import NS_PER_MS, NS_PER_S
 from simharness.systems.swim.outbox import Outbox
 from tests.stateful.running import explore

@@ -14,8 +14,7 @@ from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import in_bundle_order, simulate
 from simharness.simulator.scenario.checks import MARK, Event, Trace
 from simharness.simulator.scenario_files.loader import load
-from simharness.stateful.machine import property_named
-from simharness.stateful.seeded_examples import SeededExamples
+from simharness.stateful.seeded_examples import SeededExamples, property_named
 from simharness.strategies import relayed
 from simharness.support.errors import InputError
 from simharness.systems.swim import checks

@@ -18,8 +18,7 @@ from simharness.simulator.plugins.overrides import Overrides
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import loads
-from simharness.stateful.machine import property_named
-from simharness.stateful.seeded_examples import SeededExamples
+from simharness.stateful.seeded_examples import SeededExamples, property_named
 from simharness.support.errors import InputError
 from simharness.sweep.scenario_targets import FileTarget
 from simharness.sweep.target import Totals

@@ -8,7 +8,7 @@ usual number of examples, and the failure must shrink to a small scenario. The f
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from simharness.stateful.machine import property_named
+from simharness.stateful.seeded_examples import property_named
 from simharness.sweep.planted_bugs import PlantedBug
 from simharness.systems.swim.bugs import description
 from simharness.systems.swim.config import Bug

@@ -4,8 +4,7 @@ import pytest
 
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
-from simharness.stateful.machine import property_named
-from simharness.stateful.seeded_examples import SeededExamples
+from simharness.stateful.seeded_examples import SeededExamples, property_named
 from simharness.systems.swim.node import SwimNode
 
 NAMES = ("mesh_under_faults", "pause_excused", "restart_rejoin", "names_in_operation", "cluster_operation")

@@ -11,7 +11,7 @@ from simharness.search.shrink.shrinker import Shrinker
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
 from simharness.simulator.scenario_files.loader import loads
-from simharness.stateful.machine import property_named
+from simharness.stateful.seeded_examples import property_named
 from simharness.sweep.planted_bugs import Detection, check_scenario_file
 from simharness.systems.training.strategies import HUB, SIX_INVARIANTS, training_job, training_jobs, workers_named
 from tests.stateful.running import explore

@@ -7,7 +7,7 @@ import simharness as sim
 from simharness.search.shrink.signature import first_failure
 from simharness.search.verdict_failure import failure_from_verdicts
 from simharness.simulator.plugins.registry import KINDS
-from simharness.stateful.machine import property_named
+from simharness.stateful.seeded_examples import property_named
 from simharness.systems.swim.assertions import SwimRulesHold
 from simharness.systems.swim.messages import Ack
 from simharness.systems.swim.model import lockstep

@@ -1,31 +1,38 @@
-"""Draw faults that are triggered by an event, such as a leader election.
+"""The built-in rules that inject faults. `fault_policy.py` decides when they may run.
 
-A fault at a random time rarely lands in a short-lived state, so these faults wait until a host
-records an event. We cannot know in advance which peer that will be. The faults therefore target
-the placeholders `RECORDER`, `OTHERS` and `SAME_KIND`, which the engine resolves when they fire.
+Each fault kind has a rule of its name, which `fault_rule` builds, and which injects a fault at once.
 
-The rule `SimulationMachine.after_event` draws its faults from `triggered`.
+A fault at a random time rarely lands in a short-lived state. So the rule `after_event` draws faults from `triggered`,
+which wait until a host records an event, such as a leader election. We cannot know in advance which peer that will be.
+These faults therefore target the placeholders `RECORDER`, `OTHERS` and `SAME_KIND`, which the engine resolves when they fire.
 """
 
-from collections.abc import Container, Mapping, Sequence
-from typing import Final, NamedTuple, Protocol
+import re
+from collections.abc import Callable, Container, Mapping, Sequence
+from functools import cache
+from typing import Any, Final, NamedTuple, Protocol
 
 from hypothesis import strategies as st
+from hypothesis.stateful import precondition, rule
 
 from simharness.search.draws._hypothesis import composite
 from simharness.search.draws.numbers import logarithmic, pick
 from simharness.search.faults.allowed import Faults
 from simharness.search.faults.state import FaultState
 from simharness.search.faults.strategies import faults_of_kind
+from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.scenario.faults.disks import DiskCorruption, DiskCrash
 from simharness.simulator.scenario.faults.peers import (
     PeerResurrect,
     Restart,
 )
 from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import Mutation, kind_of
+from simharness.simulator.scenario.mutations import LastingFault, Mutation, kind_of
 from simharness.simulator.scenario.triggers import OTHERS, RECORDER, SAME_KIND, After, Triggered
 from simharness.support.units import NS_PER_MS
+
+_NO_SCHEDULED_END: Final = st.just(0)
+"""The `lasts_ms` of a fault that stays until another rule or the quiet phase ends it."""
 
 # Some bugs only appear after the same fault has struck many times.
 _REPEATS: Final = 12
@@ -46,6 +53,36 @@ _STRIDES: Final = st.sampled_from((1, 1, 1, 10))
 _STAGGER_PERCENT: Final = st.sampled_from((0, 0, 50, 100))
 # Usually wait a little: a new leader has nothing to lose until it has done some work.
 _DELAYS_MS: Final = st.just(0) | logarithmic(10, 1_000) | logarithmic(100, 1_000)
+
+
+def from_machine(get: Callable[[Any], st.SearchStrategy[Any]]) -> st.SearchStrategy[Any]:
+    """Return a strategy that the running `SimulationMachine` provides."""
+    return st.runner().flatmap(get)
+
+
+@cache
+def fault_rule(kind: str) -> Any:
+    """Return the rule that injects faults of one kind. A property may override it."""
+
+    def inject(self: Any, fault: Mutation, lasts_ms: int = 0) -> None:
+        self.inject(fault, lasts_ms)
+
+    def is_possible(machine: Any) -> bool:
+        return bool(machine._policy.has_drawn_times() and machine.may(fault_class(kind)))  # noqa: SLF001  # its own rule
+
+    def faults(machine: Any) -> st.SearchStrategy[Mutation]:
+        return faults_of_kind(kind, machine.faults, machine.run.fault_state, machine.now_ns)
+
+    def lengths_ms(machine: Any) -> st.SearchStrategy[int]:
+        allowed: Faults = machine.faults
+        return allowed.duration_ms if allowed.is_limited else _NO_SCHEDULED_END | allowed.duration_ms
+
+    inject.__name__ = re.sub(r"\W", "_", kind)  # Hypothesis needs an identifier
+    inject.__doc__ = f"Inject a `{kind}` now (§5.5)."
+    arguments: dict[str, Any] = {"fault": from_machine(faults)}
+    if issubclass(fault_class(kind), LastingFault):
+        arguments["lasts_ms"] = from_machine(lengths_ms)
+    return precondition(is_possible)(rule(**arguments)(inject))
 
 
 class Events(Protocol):
