@@ -24,39 +24,13 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-from simharness.processes.faults.delays import SlowDisk, Stall
-from simharness.processes.faults.sockets import ConnectionDrop, ConnectionReset, DnsDelay, DnsFailure
 from simharness.processes.shared.exits import DECLARATION
 from simharness.processes.shared.program_events import IS_EXIT, IS_REFUSAL, IS_VIOLATION, Excuse, Symptom
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED
-from simharness.simulator.scenario.fault_ends import ends
-from simharness.simulator.scenario.faults.custom import CustomFault
-from simharness.simulator.scenario.faults.disks import DiskCorruption, DiskCrash, DiskFull, DiskSyncFailure
-from simharness.simulator.scenario.faults.network import (
-    BandwidthDrop,
-    DuplicateBurst,
-    LatencySpike,
-    LossBurst,
-    MessageDelay,
-    MessageLoss,
-    OneWayCut,
-    Partition,
-    RelayBuffer,
-)
-from simharness.simulator.scenario.faults.peers import (
-    ClockDrift,
-    ClockOffset,
-    PeerKill,
-    PeerPause,
-    PeerSlow,
-    ProcessExit,
-    ProcessSignal,
-    Restart,
-    WorkerExit,
-    kills_child,
-)
-from simharness.simulator.scenario.faults.relays import RelayCapacityChange, RelayKill, RelayPeerConnDown
+from simharness.simulator.scenario.fault_ends import repair_ns
+from simharness.simulator.scenario.faults.disks import DiskCorruption, DiskCrash
+from simharness.simulator.scenario.faults.peers import ProcessSignal, kills_child
 from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import NS_PER_S
@@ -65,7 +39,6 @@ MAX_SHORT_NS: Final = 10 * NS_PER_S
 """The longest fault that the usual timeouts of a service test allow for."""
 _RECOVERY_NS: Final = 30 * NS_PER_S
 """The usual timeout of pools and clients. A call that began during an outage can fail this much later."""
-_CRASHES: Final = (PeerKill, ProcessExit, Restart, DiskCrash)
 
 
 class Outages:
@@ -134,7 +107,7 @@ class Outages:
         if not possible_causes:
             return f"no fault has hit {peer} or a service that it talks to"
         kinds = ", ".join(dict.fromkeys(map(kind_of, possible_causes)))
-        possible_causes = [fault for fault in possible_causes if symptom in _symptoms_of(fault)]
+        possible_causes = [fault for fault in possible_causes if _can_cause(fault, symptom)]
         if not possible_causes:
             return f"{kinds} causes no {symptom}"
         if symptom is Symptom.EXIT_STATUS:
@@ -164,8 +137,7 @@ class Outages:
             return True
         end_ns = fault.over_ns()
         if fault.is_lasting():  # like a partition, it has no duration and stays until a repair
-            repairs = [other for other in mutations if other is not fault and ends(other, fault, self._scenario)]
-            end_ns = min([now_ns, *[other.at_ns for other in repairs]])
+            end_ns = min(now_ns, repair_ns(fault, mutations, self._scenario, default=now_ns))
         if isinstance(fault, ProcessSignal):  # its restart waits for the shutdown
             end_ns = max(end_ns, short_shutdown_end_ns(fault))
         return now_ns <= self.ends_ns.get(fault, end_ns) + _RECOVERY_NS
@@ -193,7 +165,7 @@ def _is_crash_of(peer: str, fault: Mutation) -> bool:
 
     Killing only a child process does not count, since a service may then exit to get restarted.
     """
-    return isinstance(fault, _CRASHES) and not kills_child(fault) and fault.peers_hit() == (peer,)
+    return (fault.is_crash() or isinstance(fault, DiskCrash)) and fault.peers_hit() == (peer,)
 
 
 def as_lost_worker(failure: Mapping[str, Any]) -> dict[str, Any]:
@@ -202,27 +174,5 @@ def as_lost_worker(failure: Mapping[str, Any]) -> dict[str, Any]:
     return {**failure, "not_excused": reason}
 
 
-def _symptoms_of(fault: Mutation) -> tuple[Symptom, ...]:
-    """Return the failures that a fault can cause in a correct service.
-
-    Every kind is listed explicitly, so that a new kind does not silently excuse errors.
-    """
-    match fault:
-        case DiskFull() | DiskSyncFailure():  # the service may also crash, and then its clients lose their connections
-            return (Symptom.OUTAGE_ERROR, Symptom.DISK_ERROR, Symptom.EXIT_STATUS)
-        case ProcessExit(only_child=True):
-            return (Symptom.OUTAGE_ERROR, Symptom.LOST_CHILD, Symptom.EXIT_STATUS)
-        case ClockOffset() | ClockDrift():  # deadlines and sessions may expire early, but all services stay reachable
-            return (Symptom.OUTAGE_ERROR,)
-        case (
-            PeerKill() | ProcessExit() | ProcessSignal() | WorkerExit() | Restart() | DiskCrash() | DiskCorruption()
-            | PeerPause() | PeerSlow() | Stall() | SlowDisk()
-            | Partition() | OneWayCut() | LossBurst() | LatencySpike() | BandwidthDrop() | DuplicateBurst()
-            | MessageLoss() | MessageDelay() | ConnectionReset() | ConnectionDrop() | DnsFailure() | DnsDelay()
-            | RelayKill() | RelayBuffer() | RelayCapacityChange() | RelayPeerConnDown()
-        ):  # fmt: skip
-            return (Symptom.OUTAGE_ERROR, Symptom.EXIT_STATUS)
-        case CustomFault():
-            return tuple(map(Symptom, getattr(fault, "symptoms", ())))
-        case _:
-            return ()
+def _can_cause(fault: Mutation, symptom: Symptom) -> bool:
+    return symptom.value in fault.symptoms or (symptom is Symptom.LOST_CHILD and kills_child(fault))

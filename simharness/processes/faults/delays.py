@@ -6,7 +6,7 @@ from typing import Final
 from simharness.simulator.scenario.fault_interfaces import Evidence
 from simharness.simulator.scenario.faults.disks import DiskFault
 from simharness.simulator.scenario.faults.peers import PeerSlow
-from simharness.simulator.scenario.mutations import Controls, PeerMutation, TimedFault
+from simharness.simulator.scenario.mutations import OUTAGE_SYMPTOMS, Controls, PeerMutation, TimedFault
 
 PROGRAM_STALLED: Final = "ProgramStalled"
 """A `Stall` fault suspended a thread or an event loop."""
@@ -47,6 +47,7 @@ class Stall(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="stall"):
     is_default = True
     listed_after = PeerSlow.kind
     is_background = True
+    symptoms = OUTAGE_SYMPTOMS
     strike_event = PROGRAM_STALLED
     single_faults = "simharness.processes.faults.single_stalls:with_single_stalls"
 
@@ -96,6 +97,7 @@ class SlowDisk(DiskFault, frozen=True, kw_only=True, tag="slow_disk"):
     drawn_from = {"delay_ns": "duration_ms", "duration_ns": "duration_ms"}
     is_default = True
     is_background = True
+    symptoms = OUTAGE_SYMPTOMS
 
     def take_effect(self, run: Controls, /) -> None:
         """Leave the fault for the host, so that it also reaches a process that starts later."""

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, Self
 import msgspec
 
 from simharness.simulator.scenario.fault_interfaces import Evidence, Targets
-from simharness.simulator.scenario.mutations import Controls, LinkMutation, PeerMutation, TimedFault
+from simharness.simulator.scenario.mutations import OUTAGE_SYMPTOMS, Controls, LinkMutation, PeerMutation, TimedFault
 from simharness.simulator.scenario.triggers import RECORDER
 from simharness.support.units import U64_MAX
 
@@ -16,6 +16,8 @@ PROGRAM_SOCKET_FAULT: Final = "ProgramSocketFault"
 
 class _SocketFault(PeerMutation, frozen=True, kw_only=True):
     """The family of faults that need a process with a link."""
+
+    symptoms = OUTAGE_SYMPTOMS
 
     @classmethod
     def is_possible(cls, state: Targets, /) -> bool:

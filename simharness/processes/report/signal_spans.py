@@ -6,7 +6,7 @@ from typing import Final
 from simharness.processes.shared.program_events import PROCESS_KINDS
 from simharness.report.story.fault_spans import FaultSpan
 from simharness.simulator.scenario.checks import Trace
-from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect, ProcessSignal
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
 from simharness.simulator.scenario.mutations import Mutation
 
 _SIGKILL: Final = 9
@@ -16,7 +16,7 @@ def with_exits(faults: Sequence[FaultSpan], trace: Trace, end_ns: int) -> list[F
     """Return the faults of a run that ends at `end_ns`, with the span of each stop signal extended."""
     applied = trace.applied_mutations()
     return [
-        _extend_to_exit(fault, applied, trace, end_ns) if isinstance(fault.mutation, ProcessSignal) else fault
+        _extend_to_exit(fault, applied, trace, end_ns) if fault.mutation and fault.mutation.begins_shutdown else fault
         for fault in faults
     ]
 

@@ -15,8 +15,7 @@ import msgspec
 
 from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.scenario.checks import Trace
-from simharness.simulator.scenario.fault_ends import ends
-from simharness.simulator.scenario.faults.command import GiveCommand
+from simharness.simulator.scenario.fault_ends import repair_ns
 from simharness.simulator.scenario.faults.custom import FAULT_APPLIED, CustomFault
 from simharness.simulator.scenario.faults.peers import Restart
 from simharness.simulator.scenario.mutations import Mutation
@@ -44,12 +43,11 @@ def faults_of(trace: Trace, end_ns: int) -> list[FaultSpan]:
     faults = []
     for index, mutation in enumerate(applied):
         duration_ns = getattr(mutation, "duration_ns", None)
-        if mutation.is_end(trace.scenario) or isinstance(mutation, GiveCommand | Restart):
+        if mutation.is_end(trace.scenario) or mutation.is_command or isinstance(mutation, Restart):
             continue  # the kills of a restart are separate mutations
         is_instant = duration_ns is None and not mutation.is_lasting()
         if mutation.is_lasting():
-            end_times = (other.at_ns for other in applied[index + 1 :] if ends(other, mutation, trace.scenario))
-            fault_end_ns = next(end_times, end_ns)
+            fault_end_ns = repair_ns(mutation, applied[index + 1 :], trace.scenario, default=end_ns)
         elif duration_ns is None:
             fault_end_ns = mutation.at_ns
         elif duration_ns == 0:

@@ -30,7 +30,6 @@ from simharness.simulator.plugins.fault_classes import ENDS, fault_class, is_fau
 from simharness.simulator.plugins.hooks import Hook
 from simharness.simulator.plugins.registry import assertion_table
 from simharness.simulator.scenario.assertions import Verdict
-from simharness.simulator.scenario.faults.command import GiveCommand
 from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.errors import InputError
@@ -64,7 +63,7 @@ def check_counter(name: str, *, file: str, field: str) -> None:
 def injected_kinds(scenario: Scenario) -> list[str]:
     """Return the kinds of the faults of a scenario, timed or triggered, in alphabetical order."""
     mutations = (*scenario.mutations, *(triggered.mutation for triggered in scenario.triggered))
-    return sorted({mutation.kind for mutation in mutations if not isinstance(mutation, GiveCommand)})
+    return sorted({mutation.kind for mutation in mutations if not mutation.is_command})
 
 
 def needs_observer(kinds: Iterable[str]) -> bool:
@@ -127,7 +126,7 @@ def scenario_faults(records: Sequence[Record], scenario: Scenario, coverage: Run
     # A record's index points into `scenario.mutations`, or is negative if it arose during the run.
     scheduled = [record.mutation for record in noticeable if record.index >= 0]
     unscheduled = [record.mutation for record in noticeable if record.index < 0 and record.mutation not in by_hand]
-    timed = [mutation for mutation in scheduled if not isinstance(mutation, GiveCommand)]
+    timed = [mutation for mutation in scheduled if not mutation.is_command]
 
     # Steps, such as the kills and resurrections that make up a restart, are not faults of their own.
     steps = [step for fault in (*scenario.mutations, *unscheduled, *by_hand) for step in fault.steps()]

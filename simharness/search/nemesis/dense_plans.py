@@ -19,7 +19,6 @@ from simharness.search.nemesis.action_plans import draw_action_plan, draw_aim, d
 from simharness.search.nemesis.plans import (
     HALTS,
     MAX_KINDS,
-    REBOOTS,
     Cue,
     Incident,
     Plan,
@@ -106,7 +105,7 @@ def _draw_failover(draws: Draws, kinds: Sequence[str], sequel: Incident, window:
         return [sequel]
     outage = draw_incident(draws, [draws.pick(outage_kinds)], window)
     (step,) = outage.steps
-    durations = window.allowed.down_ms if issubclass(fault_class(step.kind), REBOOTS) else window.allowed.duration_ms
+    durations = window.allowed.down_ms if fault_class(step.kind).is_reboot else window.allowed.duration_ms
     step = step._replace(role=Role.LEADER, duration_ms=draw_at_least(draws, durations, window.failover_ms + 1))
     if window.allowed.events == ():
         sequel = sequel._replace(cue=Cue.LEADER_CHANGE) if draws.pick(_HITS_SUCCESSOR) else sequel
@@ -135,5 +134,5 @@ def _draw_long_outage(draws: Draws, window: Window) -> tuple[Step, ...]:
     if window.is_quiet and window.expendable:
         role = Role.EXPENDABLE
     kind = draw_kinds(draws, kinds, window)[0]
-    limit_ms = window.max_down_ms if issubclass(fault_class(kind), REBOOTS) else window.max_duration_ms
+    limit_ms = window.max_down_ms if fault_class(kind).is_reboot else window.max_duration_ms
     return (Step(kind, role, 0, min(limit_ms, window.long_outage_ms), draws(seeds())),)

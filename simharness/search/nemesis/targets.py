@@ -17,7 +17,7 @@ from simharness.search.faults.state import FaultState
 from simharness.search.faults.strategies import faults_of_kind
 from simharness.search.nemesis.plans import Role, Step, Window
 from simharness.simulator.plugins.fault_classes import fault_class
-from simharness.simulator.scenario.faults.network import Cut, OneWayCut, RelayBuffer
+from simharness.simulator.scenario.faults.network import Cut, RelayBuffer
 from simharness.simulator.scenario.faults.peers import ProcessExit, Restart
 from simharness.simulator.scenario.links import LinkRef
 from simharness.simulator.scenario.mutations import LinkMutation, Mutation, PeerMutation
@@ -144,9 +144,7 @@ def _far_side(near: Sequence[str], situation: Situation, state: FaultState, draw
     return (draws.pick(ends_of_cue or [peer for peer in servers if peer in situation.shard] or servers),)
 
 
-def _aim_cut(
-    cut: Mutation, near: tuple[str, ...], situation: Situation, state: FaultState, draws: Draws
-) -> list[Mutation]:
+def _aim_cut(cut: Cut, near: tuple[str, ...], situation: Situation, state: FaultState, draws: Draws) -> list[Mutation]:
     if len(near) == len(state.peers):
         near = near[:-1]
     far = _far_side(near, situation, state, draws)
@@ -155,7 +153,7 @@ def _aim_cut(
     if confines_client:
         near = (*near, draws.pick(clients))  # this client does not learn what the far side decides
     # The first side of a cut may have only peers that faults may hit.
-    can_reverse = isinstance(cut, OneWayCut) and all(peer in state.exposed for peer in far)
+    can_reverse = not cut.is_two_way and all(peer in state.exposed for peer in far)
     if can_reverse and draws(st.booleans()):
         near, far = far, near
     return [replace(cut, peers_a=near, peers_b=far)]

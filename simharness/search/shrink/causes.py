@@ -21,7 +21,6 @@ from simharness.simulator.engine.execution import Termination
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.rng.streams import RedrawnRoot
 from simharness.simulator.scenario.assertions import ReplayingAssertion
-from simharness.simulator.scenario.faults.command import GiveCommand
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.simulator.scenario.triggers import Triggered, mutation_of
@@ -222,7 +221,7 @@ def causes_of(scenario: Scenario) -> Iterator[Cause]:
 
 def is_cause(entry: Mutation | Triggered, scenario: Scenario) -> bool:
     """Tell whether a mutation is a fault, rather than a command or the end of a fault."""
-    return not (isinstance(entry, GiveCommand) or mutation_of(entry).is_end(scenario))
+    return not (mutation_of(entry).is_command or mutation_of(entry).is_end(scenario))
 
 
 def with_only(scenario: Scenario, causes: frozenset[Cause]) -> Scenario:

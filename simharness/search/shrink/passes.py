@@ -28,7 +28,6 @@ from simharness.simulator.checks.evaluation import StreamingEvaluator
 from simharness.simulator.rng.streams import Stream
 from simharness.simulator.scenario.assertions import Assertion, ReplayingAssertion
 from simharness.simulator.scenario.fault_ends import target_of
-from simharness.simulator.scenario.faults.peers import ProcessSignal
 from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import PeerDecl, Scenario, faults_of
 from simharness.simulator.scenario.triggers import OTHERS, RECORDER, SAME_KIND, Triggered, mutation_of
@@ -98,7 +97,7 @@ def _may_repair(mutations: Sequence[Mutation | Triggered], index: int, start: in
 def _is_certain_end(possible_end: Mutation | Triggered, fault: Mutation | Triggered, scenario: Scenario) -> bool:
     # A process may still be running after a signal. The restart then has no effect, and a later
     # restart ends the fault.
-    if isinstance(mutation_of(fault), ProcessSignal):
+    if mutation_of(fault).begins_shutdown:
         return False
     return timing_of(possible_end).trigger == timing_of(fault).trigger and mutation_of(possible_end).is_end(scenario)
 

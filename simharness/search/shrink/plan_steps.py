@@ -22,7 +22,6 @@ from simharness.search.shrink import passes
 from simharness.search.shrink.passes import FaultIndices, timing_of
 from simharness.search.shrink.peer_renamings import have_same_role
 from simharness.simulator.rng.streams import Stream
-from simharness.simulator.scenario.faults.peers import ProcessSignal
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.simulator.scenario.triggers import After, Triggered, mutation_of
@@ -142,7 +141,7 @@ def _can_move(scenario: Scenario, faults: Sequence[FaultIndices], movable: Conta
     used_by_others = {index for other in passes.faults_with_ends(scenario) if other not in faults for index in other}
     for fault in faults:
         # A restart is lost if the shutdown is not over yet. Only in a service test does it wait.
-        if isinstance(mutation_of(mutations[fault[0]]), ProcessSignal) and scenario.test is None:
+        if mutation_of(mutations[fault[0]]).begins_shutdown and scenario.test is None:
             return False
         trigger = timing_of(mutations[fault[0]]).trigger
         for index in fault:

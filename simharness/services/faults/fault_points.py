@@ -40,7 +40,7 @@ from simharness.services.shared.operator_faults import OperatorAction
 from simharness.services.shared.service_table import table_of
 from simharness.simulator.engine.records import EventRecord, MutationRecord
 from simharness.simulator.run import Run
-from simharness.simulator.scenario.fault_ends import ends
+from simharness.simulator.scenario.fault_ends import repair_ns
 from simharness.simulator.scenario.faults.network import LatencySpike
 from simharness.simulator.scenario.faults.peers import Restart
 from simharness.simulator.scenario.mutations import Mutation, kind_of
@@ -234,13 +234,5 @@ def _outages_ns(applied: list[Mutation], run: Run) -> Iterator[int]:
         )
         is_outage = kind_of(fault) in LISTED_KINDS and not isinstance(fault, LatencySpike)
         if is_triggered and is_outage:
-            end_ns = _fault_end_ns(fault, applied[index + 1 :], run.scenario)
+            end_ns = repair_ns(fault, applied[index + 1 :], run.scenario, default=fault.over_ns())
             yield min(end_ns, run.termination.at_ns) - fault.at_ns
-
-
-def _fault_end_ns(fault: Mutation, later_mutations: list[Mutation], scenario: Scenario) -> int:
-    """Return the time of a fault's first repair, or else the end of the fault's own duration."""
-    for mutation in later_mutations:
-        if ends(mutation, fault, scenario):
-            return mutation.at_ns
-    return fault.over_ns()

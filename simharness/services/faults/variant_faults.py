@@ -239,7 +239,7 @@ def faults_for(
 
 def _duration_ns(variant: FaultVariant, fault: Mutation, block: Mapping[str, Any]) -> int:
     """Return how long a variant lasts, within the limits of its block."""
-    limit_ns = longest_ns(block, "down_ms" if isinstance(fault, Restart) else "duration_ms")
+    limit_ns = longest_ns(block, "down_ms" if fault.is_reboot else "duration_ms")
     usual_ns = _TABLE[variant].duration_ns
     return limit_ns if usual_ns is _BLOCK_OUTAGE else min(limit_ns, usual_ns)
 
@@ -249,15 +249,13 @@ def _with_duration(fault: Mutation, duration_ns: int) -> Mutation:
         return replace(fault, late_ns=duration_ns)
     if isinstance(fault, Restart):
         return replace(fault, down_ns=duration_ns)
-    if isinstance(fault, PeerPause | ConnectionDrop | LatencySpike):
-        return replace(fault, duration_ns=duration_ns)
     if isinstance(fault, Stall):
         return replace(fault, delay_ns=duration_ns)
-    return fault
+    return fault.with_duration(duration_ns)
 
 
 def _trigger_delay_ns(fault: Mutation, visit: Interaction) -> int:
-    interrupts_work = isinstance(fault, ProcessSignal) or kills_child(fault)
+    interrupts_work = fault.begins_shutdown or kills_child(fault)
     if interrupts_work and RECORDER not in fault.peers_hit():
         return _AT_WORK_NS
     if visit.site.is_file or visit.site.type == "statement":

@@ -9,9 +9,8 @@ from simharness.processes.faults.sockets import ConnectionFault
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.services.shared.service_fault import ServiceFault
 from simharness.services.system.definitions import ServiceSystem
-from simharness.simulator.scenario.faults.command import GiveCommand
-from simharness.simulator.scenario.faults.peers import PeerResurrect, Restart
-from simharness.simulator.scenario.mutations import Mutation, PeerMutation
+from simharness.simulator.scenario.faults.peers import PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.triggers import expand_groups
 from simharness.support.errors import ArgumentError
 
@@ -46,7 +45,7 @@ def _injectable_fault(argument: Any) -> Mutation:
         rule = f"takes one fault, not its class; write `{prefix}{argument.__name__}(...)`"
         raise ArgumentError("world.inject", rule)
     is_ours = isinstance(argument, Mutation) and type(argument).__module__.startswith("simharness.")
-    if not (is_ours or isinstance(argument, ServiceFault)) or isinstance(argument, GiveCommand):
+    if not (is_ours or isinstance(argument, ServiceFault)) or argument.is_command:
         rule = f'takes a fault such as `sim.fault.ProcessExit(peer="db")`, not a {type(argument).__name__}'
         raise ArgumentError("world.inject", rule)
     fault: Mutation = argument
@@ -61,6 +60,5 @@ def _check_values(fault: Mutation) -> None:
         refuse(fault, "duration_ns", "must be positive")
     if isinstance(fault, PeerResurrect) and fault.preserve_state:
         refuse(fault, "preserve_state", "a process cannot keep its memory; use `world.pause`")
-    hits_test = isinstance(fault, PeerMutation) and fault.peer == TEST_PEER
-    if hits_test or (isinstance(fault, Restart) and TEST_PEER in fault.peers):
+    if TEST_PEER in fault.peers_targeted():
         refuse(fault, "", f"name a service. `{TEST_PEER}` can only be one end of a cut, a link or a connection")

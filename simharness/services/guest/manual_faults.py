@@ -6,7 +6,7 @@ from simharness.services.guest.readiness import Readiness
 from simharness.services.shared.world_requests import StartsPeer, StopsPeer
 from simharness.services.system.definitions import ServiceSystem
 from simharness.simulator.scenario.faults.network import Cut, Heal
-from simharness.simulator.scenario.faults.peers import ProcessExit, ProcessSignal, kills_child
+from simharness.simulator.scenario.faults.peers import ProcessSignal
 from simharness.simulator.scenario.mutations import Mutation
 
 
@@ -24,13 +24,13 @@ class ManualFaults:
 
     def follow(self, mutation: Mutation) -> None:
         """Take note of a fault that the test has injected."""
-        is_crash = isinstance(mutation, ProcessExit) and not kills_child(mutation)
+        stays_down = mutation.is_crash() and mutation.is_lasting()
         peers = mutation.peers_hit()
         if isinstance(mutation, ProcessSignal):
             self._signalled_peers = [peer for peer in self._signalled_peers if peer != mutation.peer]
             if mutation.grace_ns is None:
                 self._signalled_peers.append(mutation.peer)
-        if isinstance(mutation, StopsPeer) or (is_crash and self._system.by_peer[peers[0]].restart == "no"):
+        if isinstance(mutation, StopsPeer) or (stays_down and self._system.by_peer[peers[0]].restart == "no"):
             self.killed_peers += peers
         elif isinstance(mutation, StartsPeer):
             self.killed_peers = [peer for peer in self.killed_peers if peer not in peers]

@@ -26,10 +26,10 @@ from simharness.services.shared.world_requests import (
     StartsPeer,
     StopsPeer,
 )
-from simharness.simulator.scenario.fault_ends import ends
+from simharness.simulator.scenario.fault_ends import repair_ns
 from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.network import Cut
-from simharness.simulator.scenario.faults.peers import PeerPause, PeerResurrect, PeerStop, ProcessSignal, Restart
+from simharness.simulator.scenario.faults.peers import PeerResurrect, ProcessSignal, Restart
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario.triggers import Triggered
@@ -168,8 +168,7 @@ class FaultTimeline:
                 continue
             end_ns = custom_ends_ns.get(fault, fault.over_ns())
             if fault.is_lasting():
-                repairs = [other for other in mutations if other is not fault and ends(other, fault, self._scenario)]
-                end_ns = min([now_ns, *[repair.at_ns for repair in repairs]])
+                end_ns = repair_ns(fault, mutations, self._scenario, default=now_ns)
             if isinstance(fault, ProcessSignal):  # its restart waits for the shutdown
                 end_ns = max(end_ns, fault.at_ns + self._shutdown_ns(fault, now_ns))
             if isinstance(fault, DiskCorruption):  # the peer may never serve again
@@ -192,5 +191,5 @@ def _sides_of(fault: Mutation) -> list[list[str]]:
     if isinstance(fault, Cut):
         pairs = ((fault.peers_a, fault.peers_b), (fault.peers_b, fault.peers_a))
         return [list(side) for side, other_side in pairs if set(other_side) != {TEST_PEER}]
-    is_outage = isinstance(fault, PeerStop | PeerPause | Restart | DiskCorruption | OperatorAction)
+    is_outage = fault.halts_peer or isinstance(fault, OperatorAction)
     return [list(fault.peers_hit())] if is_outage else []

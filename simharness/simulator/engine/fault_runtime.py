@@ -16,7 +16,7 @@ from simharness.simulator.engine.records import MutationRecord
 from simharness.simulator.hosts.host import Command, HostMessage
 from simharness.simulator.network.results import NO_MESSAGE_ID
 from simharness.simulator.scenario.fault_ends import leaves_fault_active
-from simharness.simulator.scenario.faults.command import GiveCommand, from_toml_value
+from simharness.simulator.scenario.faults.command import from_toml_value
 from simharness.simulator.scenario.faults.custom import CustomFault
 from simharness.simulator.scenario.faults.peers import ClockOffset, PeerKill, PeerResurrect
 from simharness.simulator.scenario.mutations import Mutation, PeerMutation
@@ -77,7 +77,7 @@ class FaultRuntime(HostRuntime):
         except Exception as error:
             raise ArgumentError(where, f"raised {describe_exception(error)}") from error
         for step in steps:
-            is_fault = isinstance(step, Mutation) and not isinstance(step, GiveCommand | CustomFault)
+            is_fault = isinstance(step, Mutation) and not (step.is_command or isinstance(step, CustomFault))
             if not is_fault or not all(peer in self._peers for peer in step.peers_hit()):
                 raise ArgumentError(where, f"{shown(step)} is not a built-in fault of this scenario's peers")
             if step.at_ns < mutation.at_ns or step.over_ns() > mutation.over_ns():

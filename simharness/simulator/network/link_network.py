@@ -31,14 +31,7 @@ from simharness.simulator.network.results import (
     SendOutcome,
 )
 from simharness.simulator.rng.streams import Root, Stream
-from simharness.simulator.scenario.faults.network import (
-    DuplicateBurst,
-    Heal,
-    MessageDelay,
-    MessageLoss,
-    OneWayCut,
-    Partition,
-)
+from simharness.simulator.scenario.faults.network import Cut, DuplicateBurst, Heal, MessageDelay, MessageLoss
 from simharness.simulator.scenario.faults.peers import PeerKill
 from simharness.simulator.scenario.faults.relays import RelayBoot, RelayCapacityChange, RelayKill, RelayPeerConnDown
 from simharness.simulator.scenario.links import NO_DELAY, Delay
@@ -320,7 +313,7 @@ class LinkNetwork:
             self._add_effect(mutation, at_ns)
             return _NO_EFFECT
         match mutation:
-            case Partition() | OneWayCut():
+            case Cut():
                 return self._partition(mutation, at_ns)
             case Heal():
                 self._cuts.heal()
@@ -356,10 +349,10 @@ class LinkNetwork:
                 relay.change(mutation)
         return _NO_EFFECT
 
-    def _partition(self, mutation: Partition | OneWayCut, at_ns: int) -> MutationEffect:
+    def _partition(self, mutation: Cut, at_ns: int) -> MutationEffect:
         """Cut the host pairs, relayed routes included. Links keep their state."""
         self._cuts.cut(mutation.peers_a, mutation.peers_b)
-        if isinstance(mutation, Partition):
+        if mutation.is_two_way:
             self._cuts.cut(mutation.peers_b, mutation.peers_a)
         self._partitioned = True
         lost: list[InvalidatedDelivery] = []

@@ -10,7 +10,6 @@ from inspect import iscoroutinefunction
 from typing import Any, Final, NamedTuple, TypeVar, overload
 
 from simharness.simulator.scenario.fault_ends import leaves_fault_active
-from simharness.simulator.scenario.faults.command import GiveCommand
 from simharness.simulator.scenario.faults.custom import read_mutation
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
@@ -76,7 +75,7 @@ class Trace(NamedTuple):
         mutations = self.applied_mutations()
         if leaves_fault_active(mutations, self.scenario):
             return self.scenario.duration_ns
-        return max((mutation.over_ns() for mutation in mutations if not isinstance(mutation, GiveCommand)), default=0)
+        return max((mutation.over_ns() for mutation in mutations if not mutation.is_command), default=0)
 
 
 class CheckResult(NamedTuple):

@@ -6,8 +6,6 @@ A *lasting* fault has no duration. It stays active until another mutation repair
 
 from collections.abc import Iterable
 
-from simharness.simulator.scenario.faults.peers import ClockFault
-from simharness.simulator.scenario.faults.relays import RelayCapacityChange, RelayPeerConnDown
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
 
@@ -24,6 +22,12 @@ def ends(later: Mutation, fault: Mutation, scenario: Scenario) -> bool:
     return any(type(later) is type(repair) and target_of(later) == target_of(repair) for repair in repairs)
 
 
+def repair_ns(fault: Mutation, mutations: Iterable[Mutation], scenario: Scenario, *, default: int) -> int:
+    """Return the time of the first of `mutations` that ends a fault, or `default` if none does."""
+    repairs = [other for other in mutations if other is not fault and ends(other, fault, scenario)]
+    return min([repair.at_ns for repair in repairs], default=default)
+
+
 def active_after(active: tuple[Mutation, ...], mutation: Mutation, scenario: Scenario) -> tuple[Mutation, ...]:
     """Return the lasting faults that are active after `mutation`, given those that were `active` before."""
     still_active = tuple(fault for fault in active if not ends(mutation, fault, scenario))
@@ -35,18 +39,10 @@ def active_after(active: tuple[Mutation, ...], mutation: Mutation, scenario: Sce
 def leaves_fault_active(mutations: Iterable[Mutation], scenario: Scenario) -> bool:
     """Tell whether these mutations, applied in order, include a fault that never ends."""
     active: tuple[Mutation, ...] = ()
-    # Clocks and relays have several settings, and each setting needs its own repair.
-    is_faulty: dict[tuple[str, str], bool] = {}
+    is_faulty: dict[tuple[str, ...], bool] = {}
     for mutation in mutations:
-        if isinstance(mutation, RelayPeerConnDown) and mutation.duration_ns == 0:
-            return True
-        if isinstance(mutation, ClockFault):
-            is_faulty[mutation.peer, mutation.kind] = not mutation.is_end(scenario)
-        elif isinstance(mutation, RelayCapacityChange):
-            (repair,) = mutation.end(mutation.at_ns, scenario)
-            for field in mutation.__struct_fields__:
-                if (value := getattr(mutation, field)) is not None:
-                    is_faulty[mutation.relay, field] = value != getattr(repair, field)
+        if settings := mutation.faulty_settings(scenario):
+            is_faulty |= settings
         else:
             active = active_after(active, mutation, scenario)
     return bool(active) or any(is_faulty.values())

@@ -5,6 +5,7 @@ event (see `triggers.py`). Its class defines:
 
 - the fields, which are the keys in scenario files and bundles;
 - the effect: `take_effect` and `steps`;
+- the answers that other code needs about that effect, such as `halts_peer`, `is_crash` and `symptoms`;
 - how a search draws it: `is_possible`, `draw_target` and `drawn_from`;
 - whether it disturbed the run: `count_effects`;
 - its milder forms, for the shrinker: `drawn_from`, `milder` and `narrower`;
@@ -14,15 +15,14 @@ Most of that comes from base classes, or *families*. `PeerMutation`, `LinkMutati
 what a mutation hits. `TimedFault`, `LastingFault` and `Recovery` say how it ends. A family declares its fields
 only for the type checker. Each mutation lists its own, because their order is the order of the keys in files.
 
-A new fault of a peer needs nothing else. Two places still match on classes: `network/` applies the faults of links,
-relays and messages, and `processes/outages.py` lists which errors each fault excuses (by default, none).
+A new fault of a peer needs nothing else. `network/` applies the faults of links, relays and messages, and matches on their classes.
 The classes of the core are in `faults/`, and `plugins/fault_classes.py` finds any class by its name.
 """
 
 import sys
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, ClassVar, Final, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal, Protocol, Self, TypeVar
 
 import msgspec
 
@@ -36,6 +36,10 @@ _Target = TypeVar("_Target")
 
 _MAX_NAMES: Final = 4
 """A description lists at most this many peers or links."""
+
+Symptoms = tuple[Literal["outage error", "disk error", "lost child process", "exit status"], ...]
+OUTAGE_SYMPTOMS: Final[Symptoms] = ("outage error", "exit status")
+"""The failures of a service that cannot reach another one in time."""
 
 LOADED_CLASSES: Final[dict[str, type["Mutation"]]] = {}
 """The classes that this process has imported, by kind. A plugin's class is added when its name is looked up."""
@@ -139,12 +143,33 @@ class Mutation(CheckedStruct, frozen=True, kw_only=True, tag_field="kind", metac
         """Tell whether such a mutation may name a peer of this host kind in `peer` or `peers`."""
         return issubclass(cls, tuple(host_kind.accepts))
 
+    # --- questions about the effect --------------------------------------------------------------------------------
+
+    is_command: ClassVar[bool] = False
+    """Whether it is workload, and neither a fault nor a repair."""
+    halts_peer: ClassVar[bool] = False
+    """Whether such a fault pauses or stops a process."""
+    is_reboot: ClassVar[bool] = False
+    """Whether it powers a peer off and on again, so that the option `down_ms` sets its length."""
+    begins_shutdown: ClassVar[bool] = False
+    """Whether the process stops by itself, so that it may run on for an unknown time."""
+    symptoms: ClassVar[Symptoms] = ()
+    """The failures that it can cause in a correct service. By default, a fault excuses no error."""
+
+    def is_crash(self) -> bool:
+        """Tell whether the fault does nothing but kill peers without warning, and perhaps restart them."""
+        return False
+
     # --- the target ------------------------------------------------------------------------------------------------
 
     @abstractmethod
     def peers_hit(self) -> tuple[str, ...]:
         """Return the peers that this mutation names. A link fault or a cut hits both ends."""
         raise NotImplementedError(f"{type(self).__name__} must define `peers_hit`")
+
+    def peers_targeted(self) -> tuple[str, ...]:
+        """Return the peers whose own machine or process it hits. A fault of the network has none."""
+        return ()
 
     def aimed_at(self, *, peer: str, cut: LinkRef, links: tuple[LinkRef, ...]) -> Self:
         """Return a retargeted copy for use in `Triggered`, with `at_ns` 0.
@@ -185,6 +210,10 @@ class Mutation(CheckedStruct, frozen=True, kw_only=True, tag_field="kind", metac
         """Tell whether this mutation only ends faults, as a heal or a clock offset of 0 does."""
         # A mutation that equals its own repair already restores the normal state.
         return self in self.end(self.at_ns, scenario)
+
+    def faulty_settings(self, _scenario: HasRelays, /) -> Mapping[tuple[str, ...], bool]:
+        """For a fault of a clock or a relay, map each setting that it changes to whether the new value needs a repair."""
+        return {}
 
     def with_duration(self, _duration_ns: int, /) -> Self:
         """Return a copy with this `duration_ns`, if the fault has that field."""
@@ -370,6 +399,10 @@ class PeerMutation(Mutation, frozen=True, kw_only=True):
         """Return the peer."""
         return (self.peer,)
 
+    def peers_targeted(self) -> tuple[str, ...]:
+        """Return the peer."""
+        return (self.peer,)
+
     def _with_target(self, peer: str, _cut: LinkRef, _links: tuple[LinkRef, ...], /) -> Self:
         return msgspec.structs.replace(self, peer=peer)
 
@@ -398,6 +431,8 @@ class LinkMutation(TimedFault, frozen=True, kw_only=True):
 
     if TYPE_CHECKING:
         links: tuple[LinkRef, ...]
+
+    symptoms = OUTAGE_SYMPTOMS
 
     def peers_hit(self) -> tuple[str, ...]:
         """Return both ends of each link."""

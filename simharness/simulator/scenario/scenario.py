@@ -11,7 +11,6 @@ from typing import Any, Final, Literal
 import msgspec
 
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.faults.command import GiveCommand
 from simharness.simulator.scenario.links import LinkOverrides, LinkPolicy, RelayDecl
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.triggers import Triggered
@@ -167,7 +166,7 @@ def faults_of(scenario: Scenario) -> tuple[Mutation | Triggered, ...]:
 
 def mutation_counts(scenario: Scenario) -> dict[str, int]:
     """Count a scenario's mutations. Commands, if there are any, are counted under their own key."""
-    commands = sum(isinstance(mutation, GiveCommand) for mutation in scenario.mutations)
+    commands = sum(mutation.is_command for mutation in scenario.mutations)
     counts = {"mutations": len(faults_of(scenario)) - commands}
     if commands:
         counts["commands"] = commands

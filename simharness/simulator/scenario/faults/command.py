@@ -27,6 +27,8 @@ class GiveCommand(PeerMutation, frozen=True, kw_only=True, tag="command"):
     key: Any = None
     argument: Any = None
 
+    is_command = True
+
     def __hash__(self) -> int:
         return self.at_ns  # `key` and `argument` may be lists
 

@@ -9,11 +9,13 @@ from simharness.simulator.disk.corruption import FILE_CORRUPTED, Damage, used_si
 from simharness.simulator.disk.faults import PlannedCrash
 from simharness.simulator.scenario.fault_interfaces import Draw, Evidence
 from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
-from simharness.simulator.scenario.mutations import Controls, PeerMutation, TimedFault
+from simharness.simulator.scenario.mutations import OUTAGE_SYMPTOMS, Controls, PeerMutation, Symptoms, TimedFault
 from simharness.support.units import PPM
 
 _DIGITS: Final = range(64)
 """Two of these make a number in `DiskCorruption`. They are uniform, because favouring round numbers would favour some files."""
+_REFUSAL_SYMPTOMS: Final[Symptoms] = ("disk error", *OUTAGE_SYMPTOMS)
+"""A service may also crash when its disk refuses a change, and then its clients lose their connections."""
 
 
 class DiskFault(PeerMutation, TimedFault, frozen=True, kw_only=True):
@@ -50,6 +52,7 @@ class DiskCrash(DiskFault, frozen=True, kw_only=True, tag="disk_crash"):
     drawn_from = {"nth": "change", "duration_ns": "duration_ms", "kept_ppm": "kept_ppm"}
     is_default = True
     plan_weight = 2
+    symptoms = OUTAGE_SYMPTOMS
 
     def take_effect(self, run: Controls, /) -> None:
         """Begin to count the disk's changes."""
@@ -75,6 +78,7 @@ class DiskFull(DiskFault, frozen=True, kw_only=True, tag="disk_full"):
     duration_ns: int
 
     drawn_from = {"duration_ns": "duration_ms"}
+    symptoms = _REFUSAL_SYMPTOMS
 
     def take_effect(self, run: Controls, /) -> None:
         """Refuse writes."""
@@ -102,6 +106,7 @@ class DiskSyncFailure(DiskFault, frozen=True, kw_only=True, tag="disk_sync_failu
     duration_ns: int
 
     drawn_from = {"duration_ns": "duration_ms"}
+    symptoms = _REFUSAL_SYMPTOMS
 
     def take_effect(self, run: Controls, /) -> None:
         """Fail syncs."""
@@ -138,6 +143,9 @@ class DiskCorruption(DiskFault, frozen=True, kw_only=True, tag="disk_corruption"
     """Cut the file off at that byte, instead of flipping the byte's lowest bit."""
 
     drawn_from = {"duration_ns": "down_ms"}
+    halts_peer = True
+    is_reboot = True
+    symptoms = OUTAGE_SYMPTOMS
 
     def take_effect(self, run: Controls, /) -> None:
         """Power off the peer, damage one of its files, and schedule its restart."""

@@ -2,13 +2,14 @@
 
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 import msgspec
 
 from simharness.simulator.scenario.fault_interfaces import Draw, Evidence, Targets
 from simharness.simulator.scenario.links import Delay, LinkPolicy, LinkRef
 from simharness.simulator.scenario.mutations import (
+    OUTAGE_SYMPTOMS,
     HasRelays,
     LastingFault,
     LinkMutation,
@@ -31,8 +32,11 @@ class Cut(LastingFault, frozen=True, kw_only=True):
         peers_a: tuple[str, ...]
         peers_b: tuple[str, ...]
 
+    is_two_way: ClassVar[bool] = False
+    """Whether it also stops the messages from `peers_b` to `peers_a`."""
     is_default = True
     follows_events = True
+    symptoms = OUTAGE_SYMPTOMS
 
     def peers_hit(self) -> tuple[str, ...]:
         """Return the peers on both sides."""
@@ -61,7 +65,8 @@ class Cut(LastingFault, frozen=True, kw_only=True):
 
     def severs(self, source: str, target: str) -> bool:
         """Tell whether the cut stops the messages from one peer to another."""
-        return source in self.peers_a and target in self.peers_b
+        is_reverse = source in self.peers_b and target in self.peers_a
+        return (source in self.peers_a and target in self.peers_b) or (self.is_two_way and is_reverse)
 
     def count_effects(self, evidence: Evidence, /) -> int:
         """Count the messages that the cut stopped before its heal."""
@@ -90,14 +95,8 @@ class Partition(Cut, frozen=True, kw_only=True, tag="partition"):
     peers_a: tuple[str, ...]
     peers_b: tuple[str, ...]
 
+    is_two_way = True
     plan_weight = 12
-
-    def severs(self, source: str, target: str) -> bool:
-        """Tell whether two peers are on different sides.
-
-        :meta private:
-        """
-        return super().severs(source, target) or super().severs(target, source)
 
     def describe(self) -> str:
         """Name both sides."""
@@ -348,6 +347,7 @@ class _MessageFault(NetworkMutation, TimedFault, frozen=True, kw_only=True):
 
     is_default = True
     needs_observer = True
+    symptoms = OUTAGE_SYMPTOMS
 
     @classmethod
     def is_possible(cls, state: Targets, /) -> bool:

@@ -1,6 +1,6 @@
 """The faults that stop, restart, pause or slow down a peer, or make its clock wrong."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import ClassVar, Literal, Self
 
 import msgspec
@@ -9,6 +9,7 @@ from simharness.simulator.scenario.fault_interfaces import AcceptingKind, Draw, 
 from simharness.simulator.scenario.faults.notices import ChildKilled, ProcessExited, TerminationRequested, WorkerExited
 from simharness.simulator.scenario.links import LinkRef
 from simharness.simulator.scenario.mutations import (
+    OUTAGE_SYMPTOMS,
     Controls,
     HasRelays,
     LastingFault,
@@ -30,6 +31,9 @@ PowerCutKeeps = Literal["nothing", "names"]
 
 class PeerStop(PeerMutation, LastingFault, frozen=True, kw_only=True):
     """The family of faults that take a peer down."""
+
+    halts_peer = True
+    symptoms = OUTAGE_SYMPTOMS
 
     def end(self, at_ns: int, _scenario: HasRelays, /) -> tuple[Mutation, ...]:
         """Return the restart of the peer."""
@@ -56,6 +60,10 @@ class PeerKill(PeerStop, frozen=True, kw_only=True, tag="peer_kill"):
 
     follows_events = True
     label = "down"
+
+    def is_crash(self) -> bool:
+        """Return True."""
+        return True
 
     def take_effect(self, run: Controls, /) -> None:
         """Cut the power."""
@@ -128,6 +136,9 @@ class Restart(Mutation, frozen=True, kw_only=True, tag="restart"):
     drawn_from = {"down_ns": "down_ms", "gap_ns": "down_ms"}
     is_default = True
     plan_weight = 12
+    halts_peer = True
+    is_reboot = True
+    symptoms = OUTAGE_SYMPTOMS
 
     @property
     def total_ns(self) -> int:
@@ -148,6 +159,12 @@ class Restart(Mutation, frozen=True, kw_only=True, tag="restart"):
     def peers_hit(self) -> tuple[str, ...]:
         """Return the peers that restart."""
         return self.peers
+
+    peers_targeted = peers_hit
+
+    def is_crash(self) -> bool:
+        """Return True."""
+        return True
 
     def _with_target(self, peer: str, _cut: LinkRef, _links: tuple[LinkRef, ...], /) -> Self:
         return msgspec.structs.replace(self, peers=(peer,), gap_ns=0)
@@ -254,6 +271,10 @@ class ProcessExit(PeerStop, frozen=True, kw_only=True, tag="process_exit"):
     follows_events = True
     plan_weight = 2
 
+    def is_crash(self) -> bool:
+        """Tell whether the whole peer dies."""
+        return not self.only_child
+
     def is_lasting(self) -> bool:
         """Tell whether the peer stays down. It keeps running if only a child dies."""
         return not self.only_child
@@ -293,6 +314,7 @@ class ProcessSignal(PeerStop, frozen=True, kw_only=True, tag="process_signal"):
     grace_ns: int | None = None
     """Send SIGKILL if the process is still running after this time. None to wait forever."""
 
+    begins_shutdown = True
     changes_program: ClassVar[bool] = False
     """Whether the peer then starts a newer program, which it can do only once.
 
@@ -350,6 +372,8 @@ class PeerPause(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="peer_p
     follows_events = True
     plan_weight = 12
     needs_observer = True
+    halts_peer = True
+    symptoms = OUTAGE_SYMPTOMS
     label = "paused"
 
     def take_effect(self, run: Controls, /) -> None:
@@ -379,6 +403,7 @@ class PeerSlow(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="peer_sl
     follows_events = True
     is_background = True
     needs_observer = True
+    symptoms = OUTAGE_SYMPTOMS
     label = "slow"
 
     def take_effect(self, run: Controls, /) -> None:
@@ -408,12 +433,17 @@ class ClockFault(PeerMutation, LastingFault, frozen=True, kw_only=True):
     follows_events = True
     is_background = True
     needs_observer = True
+    symptoms = ("outage error",)  # deadlines and sessions may expire early, but all services stay reachable
 
     def end(self, at_ns: int, _scenario: HasRelays, /) -> tuple[Mutation, ...]:
         """Return the mutations that correct both the rate and the time of the clock."""
         correct_rate = ClockDrift(at_ns=at_ns, peer=self.peer, drift_ppm=0)
         correct_time = ClockOffset(at_ns=at_ns, peer=self.peer, offset_ns=0)
         return (correct_rate, correct_time)
+
+    def faulty_settings(self, scenario: HasRelays, /) -> Mapping[tuple[str, ...], bool]:
+        """Return the rate or the time of the clock. Each needs its own repair."""
+        return {(self.peer, self.kind): not self.is_end(scenario)}
 
     def count_effects(self, evidence: Evidence, /) -> int:
         """Count the calls of the host that saw a wrong clock."""

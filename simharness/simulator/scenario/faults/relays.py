@@ -1,13 +1,14 @@
 """The faults of relays (§5A)."""
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, Self
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final, Self
 
 import msgspec
 
 from simharness.simulator.scenario.fault_interfaces import Draw, Evidence, Targets
 from simharness.simulator.scenario.links import LinkRef
 from simharness.simulator.scenario.mutations import (
+    OUTAGE_SYMPTOMS,
     HasRelays,
     LastingFault,
     Mutation,
@@ -15,6 +16,8 @@ from simharness.simulator.scenario.mutations import (
     Recovery,
     TimedFault,
 )
+
+_LIMITS: Final = ("ingress_capacity_bps", "egress_capacity_bps_per_link", "queue_depth_bytes")
 
 
 class _RelayMutation(NetworkMutation, frozen=True, kw_only=True):
@@ -50,6 +53,7 @@ class RelayKill(_RelayMutation, LastingFault, frozen=True, kw_only=True, tag="re
     relay: str
 
     is_default = True
+    symptoms = OUTAGE_SYMPTOMS
 
     def end(self, at_ns: int, _scenario: HasRelays, /) -> tuple[Mutation, ...]:
         """Return the restart of the relay."""
@@ -111,6 +115,7 @@ class RelayCapacityChange(_RelayMutation, LastingFault, frozen=True, kw_only=Tru
     queue_depth_bytes: int | None = None
 
     needs_observer = True
+    symptoms = OUTAGE_SYMPTOMS
 
     def end(self, at_ns: int, scenario: HasRelays, /) -> tuple[Mutation, ...]:
         """Return the change back to the limits that the scenario declares."""
@@ -126,14 +131,18 @@ class RelayCapacityChange(_RelayMutation, LastingFault, frozen=True, kw_only=Tru
 
     def is_end(self, scenario: HasRelays, /) -> bool:
         """Tell whether each limit that this change sets is the declared one."""
+        return not any(self.faulty_settings(scenario).values())
+
+    def faulty_settings(self, scenario: HasRelays, /) -> Mapping[tuple[str, ...], bool]:
+        """Return the limits that this change sets. Each needs its own repair."""
         (change_back,) = self.end(self.at_ns, scenario)
-        return all(getattr(self, field) in (None, getattr(change_back, field)) for field in self.__struct_fields__)
+        limits = [limit for limit in _LIMITS if getattr(self, limit) is not None]
+        return {(self.relay, limit): getattr(self, limit) != getattr(change_back, limit) for limit in limits}
 
     def mistakes(self) -> Iterator[tuple[str, str]]:
         """Refuse a change that changes nothing."""
-        limits = ("ingress_capacity_bps", "egress_capacity_bps_per_link", "queue_depth_bytes")
-        if all(getattr(self, limit) is None for limit in limits):
-            yield "", f"changes nothing; give at least one of {', '.join(limits)}"
+        if all(getattr(self, limit) is None for limit in _LIMITS):
+            yield "", f"changes nothing; give at least one of {', '.join(_LIMITS)}"
 
     @classmethod
     def draw(cls, draw: Draw, at_ns: int, /) -> Self:
@@ -168,6 +177,7 @@ class RelayPeerConnDown(
 
     drawn_from = {"duration_ns": "duration_ms"}
     is_default = True
+    symptoms = OUTAGE_SYMPTOMS
 
     def peers_hit(self) -> tuple[str, ...]:
         """Return the sender and the receiver."""
@@ -175,6 +185,10 @@ class RelayPeerConnDown(
 
     def _with_target(self, _peer: str, cut: LinkRef, _links: tuple[LinkRef, ...], /) -> Self:
         return msgspec.structs.replace(self, source=cut.source, target=cut.target)
+
+    def faulty_settings(self, _scenario: HasRelays, /) -> Mapping[tuple[str, ...], bool]:
+        """Return the connection if it stays down. Nothing can repair it."""
+        return {(self.relay, self.source, self.target): True} if self.duration_ns == 0 else {}
 
     @classmethod
     def is_possible(cls, state: Targets, /) -> bool:

@@ -113,7 +113,7 @@ class Expectations:
     def _episodes(self) -> Iterator[_Episode]:
         """Split the faults into episodes. The first is the start of the run, and normally has no faults."""
         # We assume that a user's commands do not change the membership. A command to leave would break the claims.
-        mutations = [mutation for mutation in self._facts.mutations if not isinstance(mutation, fault.GiveCommand)]
+        mutations = [mutation for mutation in self._facts.mutations if not mutation.is_command]
         faults: list[fault.Mutation] = []
         settled_ns = self._member.settle_ns
         for mutation in sorted(mutations, key=attrgetter("at_ns")):
@@ -170,13 +170,13 @@ class Expectations:
 
     def _during_cut(self, episode: _Episode) -> Iterator[Assertion]:
         cut = episode.faults[0]
-        if not isinstance(cut, fault.Partition | fault.OneWayCut):
+        if not isinstance(cut, Cut):
             return
         until_ns = episode.claim_end_ns([cut])
         if len(cut.peers_a) == len(cut.peers_b) == 1:
             claim = self._none_dead if self._member.suspects_first else self._stay_alive
             yield from claim(self._peers, cut.at_ns, until_ns)
-        elif isinstance(cut, fault.Partition) and not self._unaffected_by([cut]):
+        elif cut.is_two_way and not self._unaffected_by([cut]):
             yield from self._stay_alive(cut.peers_a, cut.at_ns, until_ns)
             yield from self._stay_alive(cut.peers_b, cut.at_ns, until_ns)
 
