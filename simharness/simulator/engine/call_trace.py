@@ -1,6 +1,6 @@
 """The trace of a run's messages and host calls, from which reports and diagrams are built.
 
-The engines in `traced_engine.py` fill a `CallTrace` during the run. Calls are identified by their
+The runtimes in `traced_runtime.py` fill a `CallTrace` during the run. Calls are identified by their
 index in `CallTrace.calls`. Messages stay encoded until they are shown, in one of two ways:
 
 - `decoded_content` decodes a self-contained message.

@@ -7,21 +7,26 @@ host runs. `queue.py` describes the entries and their order.
 A *peer* is a simulated machine, and its *host* is the code that runs there. A *mutation* is a
 fault, a repair or a command. It either has a fixed time or is *triggered* by an event.
 
-This module holds the loop. Its base classes do the rest: `FaultRuntime` applies mutations, and
-`HostRuntime` calls hosts and carries out their actions.
+This module holds the loop. The engine's parts do the rest:
+
+- `HostRuntime` calls hosts and carries out their actions. It owns the peers, the heap and the clock;
+- `FaultRuntime` applies mutations;
+- `Triggers` enqueues the mutations that wait for an event;
+- `Commands` checks the answers to commands.
 """
 
 from collections import Counter, deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from heapq import heappop, heappush
-from itertools import count
 from typing import Any, Final, Literal, cast
 
 from simharness.simulator.disk.interface import DISK_FAULT_ERRORS, CrashableDisk
+from simharness.simulator.engine.call_trace import CallTrace
 from simharness.simulator.engine.execution import DeliveryObserver, LiveEvaluator, Network, RecordSink, Termination
 from simharness.simulator.engine.fault_runtime import FaultRuntime
-from simharness.simulator.engine.host_runtime import host_raised
+from simharness.simulator.engine.host_runtime import HostRuntime, host_raised
 from simharness.simulator.engine.peer_state import NEVER, PeerState
 from simharness.simulator.engine.queue import (
     DELIVER,
@@ -44,20 +49,17 @@ from simharness.simulator.engine.queue import (
     band,
     deliveries,
     envelope_entry,
-    mutations_in,
     start_entry,
 )
 from simharness.simulator.engine.records import CALL_INTERRUPTED, SnapshotRecord
+from simharness.simulator.engine.traced_runtime import CallTracingRuntime, MessageTracingRuntime
 from simharness.simulator.hosts.host import Host, TimerFired
 from simharness.simulator.hosts.kind import Kind
 from simharness.simulator.rng.streams import Root
-from simharness.simulator.scenario.faults.peers import (
-    PeerKill,
-    PeerResurrect,
-)
-from simharness.simulator.scenario.mutations import Mutation, PeerMutation, kind_of
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect
+from simharness.simulator.scenario.mutations import Mutation, PeerMutation
 from simharness.simulator.scenario.scenario import Scenario, SnapshotDecl
-from simharness.simulator.scenario.triggers import Triggered
+from simharness.simulator.scenario.triggers import Site, Triggered
 from simharness.support.errors import EngineAbort, OutsideError, SimharnessError
 from simharness.support.interrupts import is_interrupt
 from simharness.support.process_state import rare_collections, side_effects_limited
@@ -71,7 +73,7 @@ _QUEUE_CHECK_INTERVAL: Final = 4096
 """The number of dispatches between two checks of the queue's length."""
 
 
-class Engine(FaultRuntime):
+class Engine:
     """One run of one scenario.
 
     Call `run()`, or drive the run step by step. Both ways produce the same records.
@@ -95,6 +97,7 @@ class Engine(FaultRuntime):
         observer: Sees the delay breakdown of each delivery.
         root: The source of random numbers. By default it is built from the scenario's seed.
         wanted_events: The kinds of host events to record, or None for all.
+        call_trace: Is filled with the messages of the run and, unless it limits their number, with the host calls.
         max_dispatches: Abort after this many dispatches in total; None for no limit.
         max_pending: Abort when more entries than this are queued; checked every 4096 dispatches. None
             for no limit.
@@ -116,17 +119,27 @@ class Engine(FaultRuntime):
         observer: DeliveryObserver | None = None,
         root: Root | None = None,
         wanted_events: frozenset[str] | None = None,
+        call_trace: CallTrace | None = None,
         max_dispatches: int | None = None,
         max_pending: int | None = None,
         max_same_instant: int = SAME_INSTANT_LIMIT,
     ) -> None:
+        create_hosts: Callable[..., HostRuntime] = HostRuntime
+        if call_trace is not None:
+            tracing_class = CallTracingRuntime if call_trace.max_messages is None else MessageTracingRuntime
+            create_hosts = partial(tracing_class, call_trace)
         with rare_collections():
-            super().__init__(scenario, network, kinds, disks, sink, evaluator, observer, root, wanted_events)
-        self._scenario = scenario
+            self._hosts = create_hosts(scenario, network, kinds, disks, sink, evaluator, observer, root, wanted_events)
+        self._faults = FaultRuntime(self._hosts, scenario)
+        self._triggers = self._hosts.triggers
+        self._peers = self._hosts.peers
+        self._heap = self._hosts.heap
+        self.event_counts = self._triggers.counts
+        self.answers = self._hosts.commands.answers
         self._duration_ns = scenario.duration_ns
         self.interrupted_calls: list[tuple[str, int]] = []
         """The peer and time of each host call that a disk fault interrupted."""
-        self._may_end_early = evaluator is not None and scenario.early_terminate_on_all_assertions_resolved
+        self._early_evaluator = evaluator if scenario.early_terminate_on_all_assertions_resolved else None
         self._max_dispatches = max_dispatches
         self._max_same_instant = max_same_instant
         self._max_pending = max_pending
@@ -166,7 +179,7 @@ class Engine(FaultRuntime):
     @property
     def now_ns(self) -> int:
         """Virtual time of the last dispatch."""
-        return self._now_ns
+        return self._hosts.now_ns
 
     @property
     def dispatches(self) -> int:
@@ -219,15 +232,15 @@ class Engine(FaultRuntime):
                 is a `PeerMutation` of an unknown peer.
         """
         if self._termination is not None:
-            raise EngineAbort(rule="inject-after-end", detail="the run is over", at_ns=self._now_ns)
+            raise EngineAbort(rule="inject-after-end", detail="the run is over", at_ns=self.now_ns)
         if item.at_ns < self._reached_ns:
             detail = f"time never goes back: {item.at_ns} < {self._reached_ns}"
-            raise EngineAbort(rule="inject-in-the-past", detail=detail, at_ns=self._now_ns)
+            raise EngineAbort(rule="inject-in-the-past", detail=detail, at_ns=self.now_ns)
         if isinstance(item, SnapshotDecl):
             heappush(self._heap, (item.at_ns, next(self._snapshot_seq), SNAPSHOT))
             return
         if isinstance(item, PeerMutation) and item.peer not in self._peers:
-            raise EngineAbort(rule="unknown-peer", detail=f"mutation names {item.peer!r}", at_ns=self._now_ns)
+            raise EngineAbort(rule="unknown-peer", detail=f"mutation names {item.peer!r}", at_ns=self.now_ns)
         if item.precedes_start and isinstance(item, PeerMutation) and self._peers[item.peer].kind.is_external:
             # This band sorts before starts, so a fault at time 0 also affects the host's start-up.
             sequence = next(self._machine_fault_seq)
@@ -235,6 +248,10 @@ class Engine(FaultRuntime):
             sequence = next(self._mutation_seq)
         heappush(self._heap, (item.at_ns, sequence, MUTATE, item, len(self._declared)))
         self._declared.append(item)
+
+    def apply_later(self, mutation: Mutation) -> None:
+        """Enqueue a mutation that the scenario does not declare, also during a host call. It must not be in the past."""
+        self._hosts.apply_later(mutation)
 
     def declared_mutations(self) -> tuple[Mutation, ...]:
         """Return the timed mutations of the scenario, and those that `inject` has added since."""
@@ -245,13 +262,13 @@ class Engine(FaultRuntime):
         self._peers[peer_id].is_kept_off = is_off
 
     def notify_at(self, peer_id: str, notice: Any, at_ns: int) -> None:
-        """Like `notify`, but at a later time."""
+        """Pass a notice to a host's `recv` at a later time."""
         _, _, *operands = envelope_entry(self._peers[peer_id], notice, at_ns)
-        heappush(self._heap, (at_ns, self._next_sequence(), *operands))
+        heappush(self._heap, (at_ns, self._hosts.next_sequence(), *operands))
 
     def end_now(self) -> None:
         """End the run as if the current time were its duration. Deliveries and timers still due now do not run."""
-        heappush(self._heap, (self._now_ns, next(self._end_seq), END))
+        heappush(self._heap, (self.now_ns, next(self._end_seq), END))
 
     def inject_after(self, triggered: Triggered) -> None:
         """Add a mutation that is triggered by a future event, or by the latest event of its kind.
@@ -259,71 +276,45 @@ class Engine(FaultRuntime):
         Raises:
             EngineAbort: If the mutation is due before the last `run_until`.
         """
-        # Reserve sequence numbers now, so that triggers sort in the order in which they were added.
-        # A trigger expands to at most one mutation per peer.
-        first = next(self._triggered_seq)
-        sequences = range(first, first + len(self._peers))
-        self._triggered_seq = count(sequences.stop)
-        self._triggers.append((triggered, sequences))
-        after = triggered.after
-        if after.nth == self.event_counts.number(after.counted, after.peers):
-            event_ns, host_id = self.event_counts.latest(after.counted, after.peers)
-            if event_ns + after.delay_ns < self._reached_ns:
-                self._abort("inject-in-the-past", f"{after} is over")
-            self._fire_trigger(triggered, sequences, event_ns, host_id)
+        self._triggers.add(triggered, self._reached_ns, self.now_ns)
 
     def forget_triggered(self) -> tuple[Triggered, ...]:
         """Drop the triggers whose event has not occurred yet, and return the remaining triggers."""
-        self._triggers = [
-            (triggered, sequences)
-            for triggered, sequences in self._triggers
-            if triggered.after.nth <= self._count_occurrences(triggered)
-        ]
-        return tuple([triggered for triggered, _ in self._triggers])
+        return self._triggers.forget_waiting()
 
     def applied_triggers(self) -> tuple[Triggered, ...]:
         """Return the trigger of each triggered mutation that has become due so far."""
-        return tuple([triggered for triggered, mutation in self._fired_triggers if mutation.at_ns <= self._now_ns])
+        return tuple([triggered for triggered, mutation in self._triggers.fired if mutation.at_ns <= self.now_ns])
 
     def aimed_triggers(self) -> tuple[tuple[Triggered, Mutation], ...]:
         """Return a (trigger, concrete mutation) pair for each mutation that a trigger has enqueued."""
-        return tuple(self._fired_triggers)
+        return tuple(self._triggers.fired)
 
     def not_applied(self) -> tuple[str, ...]:
         """Explain each triggered mutation that was never applied, in one sentence each."""
-        reasons = [
-            (triggered, "the peers on its two sides are the same") for triggered in self._triggers_without_target
-        ]
-        for triggered, _ in self._triggers:
-            occurrences = self._count_occurrences(triggered)
-            if occurrences < triggered.after.nth:
-                how_often = "once" if occurrences == 1 else f"{occurrences} times"
-                reasons.append((triggered, f"the event occurred {how_often}"))
-            elif not self._has_fired(triggered):
-                reasons.append((triggered, "the event occurred after its until_ns"))
-        still_queued = mutations_in(self._heap)
-        for triggered, mutation in self._fired_triggers:
-            if any(queued is mutation for queued in still_queued):
-                reasons.append((triggered, "it was due after the end of the run"))
-        return tuple(
-            f"{kind_of(triggered.mutation)} after event {triggered.after.nth} of kind {triggered.after.counted} "
-            f"was not applied: {reason}"
-            for triggered, reason in reasons
-        )
+        return self._triggers.not_applied()
 
-    def _count_occurrences(self, triggered: Triggered) -> int:
-        return self.event_counts.number(triggered.after.counted, triggered.after.peers)
+    def count_visits(self, site_class: type[Site]) -> None:
+        """Count events for their sites too, so that a fault can wait for a visit."""
+        self._triggers.site_class = site_class
 
-    def _has_fired(self, triggered: Triggered) -> bool:
-        return triggered in self._triggers_without_target or any(
-            triggered is fired for fired, _ in self._fired_triggers
-        )
+    def is_killed_at(self, peer_id: str, site: Site, ahead: int) -> bool:
+        """Predict whether a trigger will kill a peer at once on its `ahead`-th next visit to a site.
+
+        Events are only counted after a host call returns. A host uses this prediction to stop in
+        mid-call, at the visit where it is meant to die.
+        """
+        return self._triggers.will_kill(peer_id, site, ahead, self.now_ns)
+
+    def close(self) -> None:
+        """Abandon the run before its end. See `HostRuntime.close`."""
+        self._hosts.close()
 
     def finish(self, at_ns: int) -> Termination:
         """Run through the end of the run at `at_ns` and return how it ended."""
         if self._termination is None:
             if at_ns < self._reached_ns:
-                self._abort("finish-in-the-past", f"{at_ns} < {self._reached_ns}")
+                self._hosts.abort("finish-in-the-past", f"{at_ns} < {self._reached_ns}")
             heappush(self._heap, (at_ns, next(self._end_seq), END))
             self._run_and_close_on_error(None)
         assert self._termination is not None
@@ -347,13 +338,14 @@ class Engine(FaultRuntime):
             if self._termination is not None:
                 self.close()
         except EngineAbort as abort:
-            self._termination = Termination(reason="aborted", at_ns=self._now_ns, detail=str(abort))
+            self._termination = Termination(reason="aborted", at_ns=self.now_ns, detail=str(abort))
             raise
         except BaseException as error:  # `sys.exit()` in a host ends the run, not the program
             if isinstance(error, SimharnessError) or is_interrupt(error):
                 raise
-            wrapped = host_raised(error, None if self._current_peer is None else self._current_peer.id, self._now_ns)
-            self._termination = Termination(reason="aborted", at_ns=self._now_ns, detail=str(wrapped))
+            peer = self._hosts.current_peer
+            wrapped = host_raised(error, None if peer is None else peer.id, self.now_ns)
+            self._termination = Termination(reason="aborted", at_ns=self.now_ns, detail=str(wrapped))
             raise wrapped from error
 
     def _run_until_disk_crash(self, before_ns: int | None) -> bool:
@@ -365,13 +357,13 @@ class Engine(FaultRuntime):
         try:
             self._loop(before_ns)
         except DISK_FAULT_ERRORS:
-            peer = self._current_peer
+            peer = self._hosts.current_peer
             assert peer is not None, "only hosts change disks"
             assert peer.disk_faults is not None, "without a fault no change is refused"
-            self._record_engine_event(peer.id, {"kind": CALL_INTERRUPTED})
+            self._hosts.record_engine_event(peer.id, {"kind": CALL_INTERRUPTED})
             if not peer.kind.is_external:  # an external host loses none of its earlier events
-                self.interrupted_calls.append((peer.id, self._now_ns))
-            self.apply_now(PeerKill(at_ns=self._now_ns, peer=peer.id))
+                self.interrupted_calls.append((peer.id, self.now_ns))
+            self._faults.apply_now(PeerKill(at_ns=self.now_ns, peer=peer.id))
             self.apply_later(PeerResurrect(at_ns=peer.disk_faults.restart_ns, peer=peer.id))
             return False
         return True
@@ -382,11 +374,12 @@ class Engine(FaultRuntime):
         For speed, attributes are cached in local variables, and entries are plain tuples of
         (time, sequence number, operation, *operands). `QueueEntry` lists the operands.
         """
-        heap = self._heap
+        hosts = self._hosts
+        heap = hosts.heap
         ticks = self._ticks
-        lost = self._lost_messages
-        evaluator = self._evaluator if self._may_end_early else None
-        now_ns = self._now_ns
+        lost = hosts.lost_messages
+        evaluator = self._early_evaluator
+        now_ns = hosts.now_ns
         dispatches = self._dispatches
         # The dispatch at which the run is aborted if the clock has not advanced by then.
         per_instant = self._max_same_instant + 1
@@ -417,7 +410,7 @@ class Engine(FaultRuntime):
 
             # Advance the clock, and check the limits.
             if at_ns != now_ns:
-                self._now_ns = now_ns = at_ns
+                hosts.now_ns = now_ns = at_ns
                 self._dispatches_before_instant = dispatches
                 livelock_at = dispatches + per_instant
             self._dispatches = dispatches = dispatches + 1
@@ -428,7 +421,7 @@ class Engine(FaultRuntime):
             # Dispatch, testing for the most frequent operations first.
             if operation == DELIVER:
                 if not lost or entry[6].message_id not in lost:  # entry[6] is `DeliveryEntry.arrival`
-                    self._deliver(entry)
+                    hosts.deliver(entry)
             elif operation == TICK:
                 if tick is None:
                     tick = cast("Tick", entry[4])
@@ -437,16 +430,16 @@ class Engine(FaultRuntime):
                     if peer.may_skip and at_ns < peer.idle_ticks.checked_until_ns:
                         peer.idle_ticks.skipped += 1
                     elif at_ns >= peer.no_ticks_before_ns:
-                        self._current_peer = peer
+                        hosts.current_peer = peer
                         peer.may_skip = True
                         actions = peer.host.tick(at_ns)
                         if actions != ():  # most ticks do nothing
-                            self._perform(peer, actions, in_recv=False)
+                            hosts.perform(peer, actions, in_recv=False)
                     elif not peer.halted:
-                        self._report_suppressed_call(peer)
+                        hosts.report_suppressed_call(peer)
                     # Reuse the object for the peer's next tick.
                     tick.at_ns = next_ns = at_ns + peer.period_ns
-                    tick.sequence = self._sequence = self._sequence + 1
+                    tick.sequence = hosts.sequence = hosts.sequence + 1
                     if next_ns < self._last_tick_ns:  # peers have different periods
                         heappush(heap, tick.entry())
                     else:
@@ -456,22 +449,22 @@ class Engine(FaultRuntime):
             elif operation == TIMER:
                 _, _, _, peer, instance, token = entry
                 if peer.instance == instance:
-                    self._deliver_envelope(peer, TimerFired(token), entry)
+                    hosts.deliver_envelope(peer, TimerFired(token), entry)
             elif operation == NOTICE:
                 _, _, _, notice, message_id = entry
-                self._fire_notice(notice, message_id)
+                hosts.fire_notice(notice, message_id)
             elif operation == FAILED:
-                self._report_failure(entry)
+                hosts.report_failure(entry)
             elif operation == MUTATE:
                 _, _, _, mutation, index = entry
-                self._mutate(mutation, index)
+                self._faults.mutate(mutation, index)
             elif operation == SNAPSHOT:
                 self._take_snapshots()
             elif operation == WAKE:
                 _, _, _, peer = entry
-                self._wake(peer)
+                hosts.wake(peer)
             elif operation == ENVELOPE:
-                self._release(entry)
+                hosts.release(entry)
             else:  # END
                 self._end("duration")
                 return
@@ -482,13 +475,13 @@ class Engine(FaultRuntime):
     def _end(self, reason: Literal["duration", "early"]) -> None:
         """End the run now, unless it is kept open."""
         if self.is_kept_open:
-            self._reached_ns = self._now_ns
+            self._reached_ns = self.now_ns
             if self.passed_end_ns is None:
-                self.passed_end_ns = self._now_ns
+                self.passed_end_ns = self.now_ns
             return
         for peer in self._sorted_peers:
-            self._record_last_events(peer, is_killed=False)
-        self._termination = Termination(reason=reason, at_ns=self._now_ns)
+            self._hosts.record_last_events(peer, is_killed=False)
+        self._termination = Termination(reason=reason, at_ns=self.now_ns)
 
     def _next_limit_check(self) -> int:
         """Return the dispatch count at which to check the limits next.
@@ -514,9 +507,9 @@ class Engine(FaultRuntime):
             detail = f"over {self._max_pending} entries are queued{self._queue_summary('max-pending')}"
         else:
             return
-        suspect = next((operand for operand in entry if isinstance(operand, PeerState)), self._current_peer)
+        suspect = next((operand for operand in entry if isinstance(operand, PeerState)), self._hosts.current_peer)
         host_id = None if suspect is None else suspect.id
-        raise EngineAbort(rule=rule, detail=detail, host_id=host_id, at_ns=self._now_ns)
+        raise EngineAbort(rule=rule, detail=detail, host_id=host_id, at_ns=self.now_ns)
 
     def _queue_summary(self, option: str) -> str:
         """Return the end of a budget error: the most common queued message, and how to raise the limit."""
@@ -534,6 +527,6 @@ class Engine(FaultRuntime):
         """Record one snapshot of every peer that is not dead, in id order."""
         for peer in self._sorted_peers:
             if not peer.dead:
-                self._current_peer = peer
+                self._hosts.current_peer = peer
                 state = peer.host.snapshot()
-                self._write(SnapshotRecord(self._now_ns, self._record_count, peer.id, peer.tag, state))
+                self._hosts.write(SnapshotRecord(self.now_ns, self._hosts.record_count, peer.id, peer.tag, state))

@@ -1,7 +1,7 @@
 """The part of the engine that applies mutations (§4.5).
 
-`_mutate` records a mutation, lets the network apply its part, and then calls the mutation's `take_effect`.
-The public methods are the `Controls` from which a fault class builds that effect. Each acts at the current time.
+`mutate` records a mutation, lets the network apply its part, and then calls the mutation's `take_effect`.
+The other public methods are the `Controls` from which a fault class builds that effect. Each acts at the current time.
 """
 
 from heapq import heappush
@@ -11,10 +11,9 @@ from simharness.simulator.disk.faults import DiskFaults
 from simharness.simulator.disk.interface import CrashableDisk
 from simharness.simulator.engine.host_runtime import HostRuntime
 from simharness.simulator.engine.peer_state import PeerState
-from simharness.simulator.engine.queue import UNDECLARED, WAKE, Tick, deliveries, envelope_entry, start_entry
+from simharness.simulator.engine.queue import UNDECLARED, Tick, deliveries, envelope_entry, start_entry
 from simharness.simulator.engine.records import MutationRecord
 from simharness.simulator.hosts.host import Command, HostMessage
-from simharness.simulator.network.results import NO_MESSAGE_ID
 from simharness.simulator.scenario.fault_ends import leaves_fault_active
 from simharness.simulator.scenario.faults.command import from_toml_value
 from simharness.simulator.scenario.faults.custom import CustomFault
@@ -25,14 +24,17 @@ from simharness.support.errors import ArgumentError
 from simharness.support.safe_repr import describe_exception, shown
 
 
-class FaultRuntime(HostRuntime):
-    """Applies the mutations of one run."""
+class FaultRuntime:
+    """Applies the mutations of one run to its hosts and its network."""
 
-    _scenario: Scenario
-    _mutation_index = UNDECLARED
-    """The index of the mutation that is taking effect. It becomes the id of a command."""
+    def __init__(self, hosts: HostRuntime, scenario: Scenario) -> None:
+        self._hosts = hosts
+        self._peers = hosts.peers
+        self._scenario = scenario
+        self._mutation_index = UNDECLARED
+        """The index of the mutation that is taking effect. It becomes the id of a command."""
 
-    def _mutate(self, mutation: Mutation, index: int) -> None:
+    def mutate(self, mutation: Mutation, index: int) -> None:
         """Record a mutation and apply it.
 
         Its effects are recorded in a fixed order: dropped messages, network notices, and then
@@ -46,15 +48,15 @@ class FaultRuntime(HostRuntime):
             self._validate_mutation(mutation, index, peer)
             if peer.is_kept_off and isinstance(mutation, PeerResurrect):
                 return  # write no record, because reports would show it as a restart
-        self._write(MutationRecord(self._now_ns, self._record_count, index, mutation))
+        self._hosts.write(MutationRecord(self._hosts.now_ns, self._hosts.record_count, index, mutation))
         if isinstance(mutation, PeerKill) and peer is not None:
             if peer.dead:
                 return  # a second kill of a dead peer changes nothing
             for delivery in deliveries(peer.held):
-                self._drop_on_delivery(delivery.source, peer.id, "host_killed", delivery.sent_at_ns)
+                self._hosts.drop_on_delivery(delivery.source, peer.id, "host_killed", delivery.sent_at_ns)
         for step in self._checked_steps(mutation):
             self.apply_later(step)
-        self._apply_to_network(mutation)
+        self._hosts.apply_to_network(mutation)
         self._mutation_index = index
         mutation.take_effect(self)
 
@@ -65,9 +67,9 @@ class FaultRuntime(HostRuntime):
         """
         if not mutation.is_accepted_by(peer.kind):
             detail = f"mutation {index} aims a {mutation.kind} at a peer of kind {peer.tag!r}"
-            self._abort(f"{type(mutation).__name__}OnWrongKind", detail, peer)
-        if isinstance(mutation, ClockOffset) and self._now_ns + mutation.offset_ns < 0:
-            self._abort("clock-before-zero", f"mutation {index} sets a clock to before 0", peer)
+            self._hosts.abort(f"{type(mutation).__name__}OnWrongKind", detail, peer)
+        if isinstance(mutation, ClockOffset) and self._hosts.now_ns + mutation.offset_ns < 0:
+            self._hosts.abort("clock-before-zero", f"mutation {index} sets a clock to before 0", peer)
 
     def _checked_steps(self, mutation: Mutation) -> list[Mutation]:
         """Return the steps of a mutation. A user may have written them, and a late step could fail correct code."""
@@ -87,33 +89,20 @@ class FaultRuntime(HostRuntime):
             raise ArgumentError(where, "one of these faults never ends; add its repair, such as `Heal`")
         return steps
 
-    def _apply_to_network(self, mutation: Mutation) -> None:
-        effect = self._network.apply_mutation(mutation, self._now_ns)
-        for lost in effect.invalidated:
-            self._lost_messages.add(lost.message_id)
-            self._drop_on_delivery(lost.source, lost.target, lost.reason, lost.sent_at_ns)
-        self._lost_at_relay.update(effect.killed_messages)
-        if effect.relay_emptied is not None:
-            self._relay_bytes[effect.relay_emptied] = 0
-        self._schedule_notices(effect.notices, NO_MESSAGE_ID)
-
-    def _record_last_events(self, peer: PeerState, *, is_killed: bool) -> None:
-        """Let a host record its final events before it is killed or the run ends."""
-        if not peer.dead and hasattr(peer.bare_host, "last_events"):
-            self._current_peer = peer
-            host: Any = peer.host
-            self._perform(peer, host.last_events(self._now_ns, is_killed=is_killed))
-
     # --- the controls ----------------------------------------------------------------------------------------------
 
     def apply_now(self, mutation: Mutation) -> None:
         """Record and apply a mutation that the scenario does not declare, before anything else happens."""
-        self._mutate(mutation, UNDECLARED)
+        self.mutate(mutation, UNDECLARED)
+
+    def apply_later(self, mutation: Mutation) -> None:
+        """Enqueue a mutation that the scenario does not declare. It must not be in the past."""
+        self._hosts.apply_later(mutation)
 
     def notify(self, peer_id: str, notice: HostMessage) -> None:
         """Pass a notice to a host's `recv`. It waits while the peer is paused, and is lost if the peer is down."""
         peer = self._peers[peer_id]
-        self._deliver_envelope(peer, notice, envelope_entry(peer, notice, self._now_ns))
+        self._hosts.deliver_envelope(peer, notice, envelope_entry(peer, notice, self._hosts.now_ns))
 
     def leave_for_host(self, peer_id: str, fault: Mutation) -> None:
         """Add a fault to `HostContext.faults`, where this host and all later ones can read it."""
@@ -121,26 +110,27 @@ class FaultRuntime(HostRuntime):
 
     def record(self, peer_id: str, event: dict[str, Any]) -> None:
         """Record an event of the engine about a peer."""
-        self._record_engine_event(peer_id, event)
+        self._hosts.record_engine_event(peer_id, event)
 
     def power_off(self, peer_id: str, *, keeps_names: bool) -> None:
         """Cut the power of a peer that is not dead."""
         peer = self._peers[peer_id]
-        self._record_last_events(peer, is_killed=True)
-        self._current_peer = peer
+        self._hosts.record_last_events(peer, is_killed=True)
+        self._hosts.current_peer = peer
         peer.kill(keeps_names=keeps_names)
 
     def power_on(self, peer_id: str, *, preserve_state: bool) -> None:
         """Restart a dead or halted peer, and begin a new chain of ticks."""
         peer = self._peers[peer_id]
         if peer.dead or peer.halted:
-            self._current_peer = peer
-            rebuilt = peer.resurrect(self._now_ns, preserve_state=preserve_state)
+            self._hosts.current_peer = peer
+            rebuilt = peer.resurrect(self._hosts.now_ns, preserve_state=preserve_state)
             if peer.ticked:
-                heappush(self._heap, Tick(self._now_ns + peer.period_ns, self._next_sequence(), peer).entry())
+                tick = Tick(self._hosts.now_ns + peer.period_ns, self._hosts.next_sequence(), peer)
+                heappush(self._hosts.heap, tick.entry())
             if rebuilt and peer.starts:
-                peer.held.insert(0, start_entry(peer, self._now_ns))
-            self._wake(peer)
+                peer.held.insert(0, start_entry(peer, self._hosts.now_ns))
+            self._hosts.wake(peer)
         else:
             # Like a service manager, let a graceful shutdown finish first. A healthy peer is left alone.
             peer.restarts_at_halt = peer.ended
@@ -163,28 +153,28 @@ class FaultRuntime(HostRuntime):
     def pause(self, peer_id: str, duration_ns: int, *, last_sender_first: bool) -> None:
         """Pause a running peer. This never shortens a pause."""
         peer = self._peers[peer_id]
-        until_ns = self._now_ns + duration_ns
+        until_ns = self._hosts.now_ns + duration_ns
         is_running = not (peer.dead or peer.recv_halted)
-        if is_running and until_ns > max(self._now_ns, peer.paused_until_ns):
-            self._pause(peer, until_ns, last_sender_first=last_sender_first)
+        if is_running and until_ns > max(self._hosts.now_ns, peer.paused_until_ns):
+            self._hosts.pause(peer, until_ns, last_sender_first=last_sender_first)
 
     def slow_down(self, peer_id: str, duration_ns: int, factor_x100: int) -> None:
         """Slow a peer down, and notify its host now and at the end."""
         peer = self._peers[peer_id]
-        until_ns = self._now_ns + duration_ns
+        until_ns = self._hosts.now_ns + duration_ns
         peer.slow(until_ns, factor_x100)
-        self._notify_slowdown(peer)
-        heappush(self._heap, (until_ns, next(self._wake_seq), WAKE, peer))
+        self._hosts.notify_slowdown(peer)
+        self._hosts.wake_at(peer, until_ns)
 
     def set_clock_offset(self, peer_id: str, offset_ns: int) -> None:
         """Set a peer's wall clock."""
         peer = self._peers[peer_id]
-        peer.set_clock(peer.clock.with_offset(self._now_ns, offset_ns))
+        peer.set_clock(peer.clock.with_offset(self._hosts.now_ns, offset_ns))
 
     def set_clock_drift(self, peer_id: str, drift_ppm: int) -> None:
         """Set the rate of a peer's wall clock."""
         peer = self._peers[peer_id]
-        peer.set_clock(peer.clock.with_drift(self._now_ns, drift_ppm))
+        peer.set_clock(peer.clock.with_drift(self._hosts.now_ns, drift_ppm))
 
     def disk_of(self, peer_id: str) -> CrashableDisk | None:
         """Return the disk with a peer's files. An external host keeps its files elsewhere, so it has none."""
@@ -199,15 +189,14 @@ class FaultRuntime(HostRuntime):
             def report(change: str, reason: str) -> None:
                 self.record(peer_id, {"kind": "DiskFault", "change": change, "reason": reason})
 
-            peer.disk_faults = DiskFaults(lambda: self._now_ns, report)
+            peer.disk_faults = DiskFaults(lambda: self._hosts.now_ns, report)
             peer.disk.before_change = peer.disk_faults.before_change
         return peer.disk_faults
 
     def give_command(self, peer_id: str, call: str, key: Any, argument: Any) -> None:
         """Record and deliver a command. A peer that is down loses the command, whose outcome stays unknown."""
         command_id = self._mutation_index
-        self._peer_by_command[command_id] = peer_id
-        fields = {"call": call, "key": from_toml_value(key), "argument": from_toml_value(argument)}
-        self._record_operation(self._peers[peer_id], command_id, "invoke", fields)
+        event = self._hosts.commands.give(command_id, peer_id, call, from_toml_value(key), from_toml_value(argument))
+        self.record(peer_id, event)
         # The host gets its own copies of the values, so that it cannot change the record.
         self.notify(peer_id, Command(command_id, call, from_toml_value(key), from_toml_value(argument)))

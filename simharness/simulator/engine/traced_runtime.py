@@ -1,7 +1,7 @@
-"""Engines that fill a `CallTrace` with the fate of each message and the cause of each host call.
+"""Host runtimes that fill a `CallTrace` with the fate of each message and the cause of each host call.
 
 Reports and diagrams need this detail, but most runs do not. Tracing therefore lives in subclasses
-that wrap the engine's internal methods, and costs a plain `Engine` nothing. A traced run must
+that wrap the methods of `HostRuntime`, and costs the other runs nothing. A traced run must
 produce exactly the same records as an untraced run.
 """
 
@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from simharness.simulator.disk.interface import DISK_FAULT_ERRORS
 from simharness.simulator.engine.call_trace import CallTrace, HostCall, Message
-from simharness.simulator.engine.engine import Engine
+from simharness.simulator.engine.host_runtime import HostRuntime
 from simharness.simulator.engine.peer_state import PeerState
 from simharness.simulator.engine.queue import QueueEntry
 from simharness.simulator.engine.records import Record
@@ -25,21 +25,21 @@ def _relay_stops(notices: Sequence[Notice]) -> tuple[tuple[str, int], ...]:
     return tuple([(notice.event["relay"], notice.at_ns) for notice in notices if notice.kind_tag == "relay"])
 
 
-class MessageTracingEngine(Engine):
-    """An engine that traces messages but not calls, which is enough for a bundle.
+class MessageTracingRuntime(HostRuntime):
+    """A runtime that traces messages but not calls, which is enough for a bundle.
 
     `_send` adds each message to the trace. An accepted message then stays in `_in_flight` until its
-    host receives it or `_drop_on_delivery` marks it as lost. `_deliver` alone does not prove
+    host receives it or `drop_on_delivery` marks it as lost. `deliver` alone does not prove
     receipt, because the receiver may be paused or dead. So the message is marked as received in
-    `_perform`, which follows every `recv` that returns.
+    `perform`, which follows every `recv` that returns.
     """
 
-    def __init__(self, trace: CallTrace, *args: Any, **options: Any) -> None:
-        super().__init__(*args, **options)
+    def __init__(self, trace: CallTrace, *args: Any) -> None:
+        super().__init__(*args)
         self._trace = trace
         self._in_flight: dict[int, Message] = {}  # by message id
         self._current_call = _NO_CALL  # an index into `trace.calls`; only the subclass sets it
-        self._delivering: Message | None = None  # set only during `_deliver`
+        self._delivering: Message | None = None  # set only during `deliver`
 
     def _send(self, peer: PeerState, send: Send, refused: Drop | None = None) -> SendOutcome:
         """Send and trace a message, along with its copy if the network duplicates it."""
@@ -55,10 +55,10 @@ class MessageTracingEngine(Engine):
                 source=peer.id,
                 target=send.to,
                 wire=wire,
-                kind=self._peers[send.to].kind,
-                sent_at_ns=self._now_ns,
+                kind=self.peers[send.to].kind,
+                sent_at_ns=self.now_ns,
                 sent_by=self._current_call,
-                ended_at_ns=stops[-1][1] if stops else self._now_ns,
+                ended_at_ns=stops[-1][1] if stops else self.now_ns,
                 stops=stops,
             )
             self._trace.messages.append(message)
@@ -75,53 +75,55 @@ class MessageTracingEngine(Engine):
             self._in_flight.clear()
         return sent
 
-    def _deliver(self, entry: QueueEntry) -> None:
+    def deliver(self, entry: QueueEntry) -> None:
+        """Deliver a message, and note whether it was received or has crashed its receiver."""
         _, _, _, peer, _, _, arrival, _ = entry  # a `DeliveryEntry`, which is too slow to build here
         message_id = arrival.message_id
         self._delivering = self._in_flight.get(message_id)
         try:
-            super()._deliver(entry)
+            super().deliver(entry)
         except DISK_FAULT_ERRORS:
             if self._delivering is not None:
                 self._delivering.crashed_receiver = True
                 if self._delivering.received_by is None:
-                    # `recv` raised before `_perform` was reached, so trace a call without actions.
-                    self._perform(peer, ())
+                    # `recv` raised before `perform` was reached, so trace a call without actions.
+                    self.perform(peer, ())
             raise
         finally:
             if self._delivering is not None and self._delivering.received_by is not None:
                 self._in_flight.pop(message_id, None)  # it is gone if the trace has just become too long
             self._delivering = None
 
-    def _perform(self, peer: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002  # as in the base class
+    def perform(self, peer: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002  # as in the base class
+        """Mark the message that is being delivered as received, and carry out the actions."""
         if self._delivering is not None:
-            self._delivering.ended_at_ns = self._now_ns
+            self._delivering.ended_at_ns = self.now_ns
             self._delivering.received_by = self._current_call
-        super()._perform(peer, actions, in_recv)
+        super().perform(peer, actions, in_recv)
 
-    def _drop_on_delivery(self, source: str, target: str, reason: str, sent_at_ns: int) -> None:
+    def drop_on_delivery(self, source: str, target: str, reason: str, sent_at_ns: int) -> None:
         """Mark a message as lost. We are not given its id, so take the oldest matching message in flight."""
         for message_id, message in self._in_flight.items():
             if (message.source, message.target, message.sent_at_ns) == (source, target, sent_at_ns):
-                message.ended_at_ns = self._now_ns
+                message.ended_at_ns = self.now_ns
                 message.lost = reason
-                message.stops = tuple((relay, at_ns) for relay, at_ns in message.stops if at_ns <= self._now_ns)
+                message.stops = tuple((relay, at_ns) for relay, at_ns in message.stops if at_ns <= self.now_ns)
                 del self._in_flight[message_id]
                 break
-        super()._drop_on_delivery(source, target, reason, sent_at_ns)
+        super().drop_on_delivery(source, target, reason, sent_at_ns)
 
 
-class CallTracingEngine(MessageTracingEngine):
-    """An engine that also traces host calls and their causal order, for the diagram of a run."""
+class CallTracingRuntime(MessageTracingRuntime):
+    """A runtime that also traces host calls and their causal order, for the diagram of a run."""
 
-    def __init__(self, trace: CallTrace, *args: Any, **options: Any) -> None:
-        super().__init__(trace, *args, **options)
+    def __init__(self, trace: CallTrace, *args: Any) -> None:
+        super().__init__(trace, *args)
         # All calls are indices into `trace.calls`.
         self._last_call: dict[str, int] = {}  # by peer id
         self._call_by_timer: dict[tuple[str, int, int], int] = {}  # by (peer id, instance, token)
         self._timer_cause: int | None = None  # while a timer fires, the call that set it
 
-    def _perform(self, peer: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002  # as in the base class
+    def perform(self, peer: PeerState, actions: Sequence[Action], in_recv: bool = True) -> None:  # noqa: FBT001, FBT002  # as in the base class
         """Trace the call, then carry out its actions. Calls with neither a cause nor actions are omitted."""
         cause = self._timer_cause if self._delivering is None else self._delivering.sent_by
         if actions or cause is not None:
@@ -130,23 +132,25 @@ class CallTracingEngine(MessageTracingEngine):
             predecessors = dict.fromkeys(call for call in (cause, previous) if call is not None)
             self._current_call = len(self._trace.calls)
             self._last_call[peer.id] = self._current_call
-            self._trace.calls.append(HostCall(peer.id, self._now_ns, tuple(predecessors)))
-        super()._perform(peer, actions, in_recv)
+            self._trace.calls.append(HostCall(peer.id, self.now_ns, tuple(predecessors)))
+        super().perform(peer, actions, in_recv)
         self._current_call = _NO_CALL
 
-    def _write(self, record: Record) -> None:
+    def write(self, record: Record) -> None:
+        """Write a record, and note the call that made it."""
         if self._current_call != _NO_CALL:
             self._trace.call_of_record[record.sequence] = self._current_call
-        super()._write(record)
+        super().write(record)
 
     def _schedule_timer(self, peer: PeerState, timer: ScheduleTimer) -> None:
         self._call_by_timer[peer.id, peer.instance, timer.token] = self._current_call
         super()._schedule_timer(peer, timer)
 
-    def _deliver_envelope(self, peer: PeerState, envelope: HostMessage, entry: QueueEntry) -> None:
+    def deliver_envelope(self, peer: PeerState, envelope: HostMessage, entry: QueueEntry) -> None:
+        """Deliver an envelope. If it is a timer, its cause is the call that set it."""
         if isinstance(envelope, TimerFired):
             self._timer_cause = self._call_by_timer.get((peer.id, peer.instance, envelope.token))
         try:
-            super()._deliver_envelope(peer, envelope, entry)
+            super().deliver_envelope(peer, envelope, entry)
         finally:
             self._timer_cause = None
