@@ -1,12 +1,14 @@
 """The faults that delay a process in the middle of its work: stalls and slow disks."""
 
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Iterator, Mapping
+from typing import Any, Final, Self
+
+from msgspec.structs import replace
 
 from simharness.simulator.scenario.fault_interfaces import Evidence
 from simharness.simulator.scenario.faults.disks import DiskFault
 from simharness.simulator.scenario.faults.peers import PeerSlow
-from simharness.simulator.scenario.mutations import OUTAGE_SYMPTOMS, Controls, PeerMutation, TimedFault
+from simharness.simulator.scenario.mutations import OUTAGE_SYMPTOMS, Controls, StrikingFault
 
 PROGRAM_STALLED: Final = "ProgramStalled"
 """A `Stall` fault suspended a thread or an event loop."""
@@ -14,7 +16,7 @@ PROGRAM_SYNC_DELAYED: Final = "ProgramSyncDelayed"
 """A `SlowDisk` fault added `delay_ns` to a sync that begins now."""
 
 
-class Stall(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="stall"):
+class Stall(StrikingFault, frozen=True, kw_only=True, tag="stall"):
     """Suspend a program's threads and event loops mid-execution, during `duration_ns`.
 
     At each possible stopping point, they stall with probability `prob_ppm`, for at most `delay_ns`.
@@ -49,7 +51,6 @@ class Stall(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="stall"):
     is_background = True
     symptoms = OUTAGE_SYMPTOMS
     strike_event = PROGRAM_STALLED
-    single_faults = "simharness.processes.faults.single_stalls:with_single_stalls"
 
     def take_effect(self, run: Controls, /) -> None:
         """Leave the fault for the host, so that it also reaches a process that starts later."""
@@ -71,10 +72,23 @@ class Stall(PeerMutation, TimedFault, frozen=True, kw_only=True, tag="stall"):
         """Return `stalls_occur` for a single stall, which an edit of its line would disable."""
         return "stalls_occur" if self.line else None
 
-    @property
-    def is_random(self) -> bool:
-        """Whether it stalls anywhere, and not at one line."""
-        return self.line is None
+    def repeating(self, strike: Mapping[str, Any], at_ns: int, /) -> Self | None:
+        """Return a stall of the same length at the same point.
+
+        :meta private:
+        """
+        end_ns = self.at_ns + self.duration_ns
+        if strike["kind"] != PROGRAM_STALLED or not self.at_ns <= at_ns < end_ns or strike["delay_ns"] > self.delay_ns:
+            return None
+        single = self.at_line(strike["line"], strike["nth"])
+        return replace(single, at_ns=at_ns, duration_ns=end_ns - at_ns, delay_ns=strike["delay_ns"], exclusive=False)
+
+    def at_line(self, line: str | None, nth: int, /) -> Self:
+        """Return a single stall of the maximum length.
+
+        :meta private:
+        """
+        return replace(self, prob_ppm=None, total_ns=None, line=line, nth=nth)
 
     def count_effects(self, evidence: Evidence, /) -> int:
         """Count the stalls."""

@@ -8,8 +8,7 @@ a repair or a command, and a *step* is a recorded call of a state machine's rule
 from typing import Final, NamedTuple
 
 from simharness.search.shrink.origin import Candidate
-from simharness.search.shrink.random_faults import count_random_faults
-from simharness.simulator.scenario.scenario import faults_of
+from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.simulator.scenario.triggers import mutation_of
 
 SMALL_RESULT: Final = 3
@@ -51,7 +50,7 @@ def measure(candidate: Candidate) -> Size:
     triggers = [entry.after for entry in scenario.triggered]
     return Size(
         peers=len(scenario.peers),
-        random_faults=count_random_faults(scenario),
+        random_faults=_count_random_faults(scenario),
         mutations=len(mutations),
         drawn_settings=origin.drawn_settings,
         steps=len(origin.steps),
@@ -64,3 +63,10 @@ def measure(candidate: Candidate) -> Size:
         snapshots=len(scenario.snapshots),
         duration_ns=scenario.duration_ns,
     )
+
+
+def _count_random_faults(scenario: Scenario) -> int:
+    """Count the random faults with a fixed time, and in a scenario with a driver the triggered ones too."""
+    # Without a driver, a fault that follows an event gets a fixed time before it becomes single faults.
+    after_events = [entry.mutation for entry in scenario.triggered] if scenario.test else []
+    return sum(fault.is_random for fault in (*scenario.mutations, *after_events))

@@ -278,12 +278,6 @@ class Mutation(CheckedStruct, frozen=True, kw_only=True, tag_field="kind", metac
 
     # --- the shrinker ----------------------------------------------------------------------------------------------
 
-    single_faults: ClassVar[str | None] = None
-    """For a class whose faults can be random: the pass that replaces them with their strikes, as `module:function`.
-
-    See `search/shrink/random_faults.py`.
-    """
-
     @property
     def is_random(self) -> bool:
         """Whether the fault strikes at many random points, of which a failure may need only one."""
@@ -424,6 +418,31 @@ class PeerMutation(Mutation, frozen=True, kw_only=True):
     def draw_target(cls, draw: Draw, /) -> dict[str, Any]:
         """Draw the peer."""
         return {"peer": draw.pick(draw.state.peers, lambda peer: draw.state.takes(cls.kind, peer))}
+
+
+class StrikingFault(PeerMutation, TimedFault, frozen=True, kw_only=True):
+    """Strikes at lines of a peer's code, and reports each strike with a `strike_event`.
+
+    A *random* fault strikes anywhere with some probability. A *single* fault strikes once, at the nth visit of `line`.
+    """
+
+    if TYPE_CHECKING:
+        line: str | None = None
+
+    @property
+    def is_random(self) -> bool:
+        """Whether it strikes anywhere, and not at one line."""
+        return self.line is None
+
+    @abstractmethod
+    def repeating(self, strike: Mapping[str, Any], at_ns: int, /) -> Self | None:
+        """Return a single fault that repeats an event of this peer exactly, or None if this fault cannot have caused it."""
+        raise NotImplementedError(f"{type(self).__name__} must define `repeating`")
+
+    @abstractmethod
+    def at_line(self, line: str | None, nth: int, /) -> Self:
+        """Return a single fault that strikes as hard as this fault can."""
+        raise NotImplementedError(f"{type(self).__name__} must define `at_line`")
 
 
 class LinkMutation(TimedFault, frozen=True, kw_only=True):
