@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
+from simharness.processes.report.process_story import with_exits
 from simharness.processes.report.program_report import program_report
-from simharness.processes.report.signal_spans import with_exits
 from simharness.processes.shared.interactions import INTERACTION, interaction_of
 from simharness.report.story.fault_spans import faults_of
 from simharness.search import session_options

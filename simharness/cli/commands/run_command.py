@@ -12,23 +12,31 @@ from contextlib import suppress
 from pathlib import Path, PurePosixPath
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from simharness.cli import arguments, formatting, progress, verdict_output
 from simharness.cli.default_paths import PICTURE_MARK, default_name, flat_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.link_waits import LinkWaits
 from simharness.cli.stdio import print_error
-from simharness.cli.vacuity_check import VacuityCheck
-from simharness.search.scenario_header import UNDECIDED_REPLAY, optional_header
+from simharness.search.coverage.counters import count
+from simharness.search.coverage.vacuity import why_file_is_vacuous
+from simharness.search.faults.effects import Effects
+from simharness.search.scenario_header import UNDECIDED_REPLAY, Header, optional_header
 from simharness.simulator.bundle.files import structured_io
 from simharness.simulator.bundle.manifest import check_bundle_output
 from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.disk.interface import interrupted_call_note
 from simharness.simulator.engine.engine import Engine
 from simharness.simulator.engine.execution import BUDGET_RULES, DEFAULT_LIMITS, MAX_MESSAGES, Limits, Termination
+from simharness.simulator.engine.records import Record
+from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.overrides import Overrides, bugs_switched_on, option_warnings
 from simharness.simulator.plugins.registry import Kinds
-from simharness.simulator.run import BundleResult, run_to_bundle
+from simharness.simulator.run import BundleResult, Run, run_to_bundle
 from simharness.simulator.scenario.assertions import Verdict, worst_outcome
+from simharness.simulator.scenario.links import Delay
+from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.loader import Loaded, load
 from simharness.support.errors import EngineAbort, InputError, OperationalError, Problem, ScenarioError, UsageError
 from simharness.support.interrupts import is_quit, notes_of
@@ -45,6 +53,45 @@ is about half a second at this limit."""
 _CUSTOM_REPORT_ROWS: Final = 26
 _MAX_NOTES: Final = 3
 _WORST_FIRST: Final = (ABORTED, FAILED, INCONCLUSIVE, PASSED)
+
+
+class _VacuityCheck(Effects):
+    """Makes a run Inconclusive if its file passes without testing anything, as pytest does.
+
+    It is the observer of one run. Let the run fill `records`, and then call `applied_to`.
+
+    Args:
+        header: The header of the file.
+        link_waits: Gets the deliveries too, because a run has only one observer.
+    """
+
+    def __init__(self, header: Header, link_waits: LinkWaits | None) -> None:
+        super().__init__()
+        self._header = header
+        self.records: list[Record] = []
+        self._link_waits = link_waits
+
+    def delivered(self, source: str, target: str, tag: str, sent_at_ns: int, at_ns: int, delay: Delay) -> None:
+        """Store one delivery, and pass it on."""
+        super().delivered(source, target, tag, sent_at_ns, at_ns, delay)
+        if self._link_waits is not None:
+            self._link_waits.delivered(source, target, tag, sent_at_ns, at_ns, delay)
+
+    def applied_to(self, result: BundleResult, scenario: Scenario, kinds: KindRegistry) -> BundleResult:
+        """Return the result, with one more verdict if it is a vacuous Pass."""
+        if self._header.expected == "sensitivity-study":
+            return result
+        if not result.verdicts or worst_outcome(result.verdicts) != "Pass":
+            return result
+        counters = count(self.records, scenario, result.verdicts, self)
+        reasons = why_file_is_vacuous(
+            Run(scenario, self.records, result.termination), self._header.effects, counters, kinds
+        )
+        if not reasons:
+            return result
+        note = "; ".join(reasons)
+        verdict = Verdict(name="file", kind="test_applies", parameters={}, outcome="Inconclusive", note=note)
+        return replace(result, verdicts=(*result.verdicts, verdict))
 
 
 def add_options(parser: argparse.ArgumentParser) -> None:
@@ -232,7 +279,7 @@ class FileRun:
         self._report_start()
         # As under pytest, a file that is a test must test something. Only such a run is kept in memory.
         header = self._header
-        vacuity = VacuityCheck(header, self._link_waits) if header else None
+        vacuity = _VacuityCheck(header, self._link_waits) if header else None
         try:
             with using_recording(self._recording):
                 result = run_to_bundle(

@@ -3,16 +3,17 @@
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from simharness.processes.faults.delays import PROGRAM_STALLED, Stall
+from simharness.processes.faults.sockets import PROGRAM_SOCKET_FAULT, ConnectionReset
 from simharness.processes.protocols.packet_reading import reading_of, requests_of
 from simharness.processes.report.half_open import half_open_connections
-from simharness.processes.report.injected_resets import mark_injected_resets
 from simharness.processes.report.program_report import is_short_stall, short_stalls
 from simharness.processes.report.request_rows import request_rows
 from simharness.processes.report.requests import MIN_REPEATS, describe_origin, describe_request
-from simharness.processes.report.signal_spans import with_exits
 from simharness.processes.shared.interactions import INTERACTION, interaction_of, site_of
-from simharness.processes.shared.program_events import PROGRAM_DATA_LOST
+from simharness.processes.shared.program_events import PROCESS_KINDS, PROGRAM_DATA_LOST
 from simharness.report.html.templating import template_beside
 from simharness.report.story.failure_history import HistoryRow, Section
 from simharness.report.story.fault_spans import FaultSpan
@@ -22,11 +23,13 @@ from simharness.report.story.run_report import FailedCheck, RunReport
 from simharness.report.story.run_story import PageTemplate, Story
 from simharness.report.story.states import SampledStates
 from simharness.simulator.engine.call_trace import Message
-from simharness.simulator.scenario.checks import Event
-from simharness.simulator.scenario.faults.peers import PeerKill, ProcessExit
+from simharness.simulator.scenario.checks import Event, Trace
+from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect, ProcessExit
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.units import seconds
 
+_SIGKILL: Final = 9
 _MAX_HALF_OPEN: Final = 4
 _MAX_REQUESTS: Final = 2_000
 
@@ -35,7 +38,7 @@ class ProcessStory(Story):
     """The story of a run that has programs or executables."""
 
     def __init__(self, run: RunReport, only: Sequence[str] = (), *, segments: bool = False) -> None:
-        mark_injected_resets(run.messages, run.trace)
+        _mark_injected_resets(run.messages, run.trace)
         super().__init__(run, only, segments=segments)
         self.requests = requests_of(run.messages)
 
@@ -151,3 +154,67 @@ def _crash_point_suffix(run: RunReport, fault: FaultSpan) -> str:
         return ""
     when = "before" if last_site.type == "change" else "after"
     return f" just {when} `{last_site.summary}`"
+
+
+def with_exits(faults: Sequence[FaultSpan], trace: Trace, end_ns: int) -> list[FaultSpan]:
+    """Return the faults of a run that ends at `end_ns`, with the span of each stop signal extended."""
+    applied = trace.applied_mutations()
+    return [
+        _extend_to_exit(fault, applied, trace, end_ns) if fault.mutation and fault.mutation.begins_shutdown else fault
+        for fault in faults
+    ]
+
+
+def _extend_to_exit(signal: FaultSpan, applied: Sequence[Mutation], trace: Trace, end_ns: int) -> FaultSpan:
+    """Extend the span of a stop signal until the program exits, because the restart waits for the exit.
+
+    The label also says if the program never exited, or had to be killed.
+    """
+    if not any(peer.id == signal.peer and peer.kind in PROCESS_KINDS for peer in trace.scenario.peers):
+        return signal
+
+    started_ns = 0  # the peer's last boot before the signal
+    exit_signals: dict[int, int | None] = {}  # by the time of the exit
+    for mutation in applied:
+        if isinstance(mutation, PeerKill) and mutation.peer == signal.peer:
+            exit_signals[mutation.at_ns] = None
+        elif isinstance(mutation, PeerResurrect) and mutation.peer == signal.peer and mutation.at_ns <= signal.start_ns:
+            started_ns = max(started_ns, mutation.at_ns)
+    for event in trace.of_kind("ProgramEnded"):
+        if event.host == signal.peer:
+            exit_signals[event.at_ns] = event.event.get("signal")
+
+    exit_ns = min((at_ns for at_ns in exit_signals if at_ns > started_ns), default=None)
+    if exit_ns is None:
+        return signal._replace(label=f"{signal.label}, no exit", end_ns=end_ns)
+    label = signal.label
+    if exit_ns > signal.start_ns and exit_signals[exit_ns] == _SIGKILL:
+        label += ", then SIGKILL"
+    return signal._replace(label=label, end_ns=max(signal.end_ns, exit_ns))
+
+
+def _mark_injected_resets(messages: Sequence[Message], trace: Trace) -> None:
+    """Mark injected resets, and the requests that they cut off, by replacing `Message.reading` in place.
+
+    Their packets look like those of a reset that a program has sent.
+    """
+    hits = {
+        (event.at_ns, event.host, event.event["target"])
+        for event in trace.of_kind(PROGRAM_SOCKET_FAULT)
+        if event.event["fault"] == ConnectionReset.kind
+    }
+    reset_times_ns: dict[int, int] = {}  # by connection
+    for message in messages:
+        reading = reading_of(message)
+        if reading and reading.is_reset and (message.sent_at_ns, message.source, reading.target) in hits:
+            reset_times_ns[reading.connection] = message.sent_at_ns
+            message.reading = replace(reading, text="injected reset")
+
+    for message in messages:
+        reading = reading_of(message)
+        if reading and reading.requests and reading.connection in reset_times_ns:
+            requests = []
+            for request in reading.requests:
+                closed_ns, _ = request.closed or (None, "")
+                requests.append(request._replace(is_reset_injected=closed_ns == reset_times_ns[reading.connection]))
+            message.reading = replace(reading, requests=tuple(requests))

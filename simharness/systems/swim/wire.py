@@ -11,11 +11,10 @@ parts.
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 import orjson
 
-from simharness.systems.swim.cache import Cache
 from simharness.systems.swim.config import MAX_INCARNATION, MAX_TEXT_BYTES, json_text_bytes
 from simharness.systems.swim.ids import NodeId
 from simharness.systems.swim.members import STATE_NAMES, MemberState
@@ -48,6 +47,8 @@ from simharness.systems.swim.wire_schema import (
     decode_updates,
 )
 
+_Key = TypeVar("_Key")
+_Value = TypeVar("_Value")
 TAGS: Final[dict[type, str]] = {
     kind: f"swactor_dist::{kind.__name__}"
     for kind in (
@@ -69,6 +70,24 @@ MAX_LOGICAL: Final = 2**62
 """Highest accepted timestamp or generation of a name or of metadata."""
 
 _STATES: Final = {name: MemberState(priority) for priority, name in enumerate(STATE_NAMES)}
+
+
+class Cache(dict[_Key, _Value]):
+    """A dict that fills itself: `cache[key]` returns `compute(key)`. Most messages repeat the same ids and gossip.
+
+    A hit is a plain dict lookup, which is several times faster than a call through `lru_cache`. In
+    return there is no record of recent use, so a cache that has reached `size` entries is emptied.
+    """
+
+    def __init__(self, compute: Callable[[_Key], _Value], size: int = 4_096) -> None:
+        self._compute = compute
+        self._size = size
+
+    def __missing__(self, key: _Key) -> _Value:
+        if len(self) >= self._size:
+            self.clear()
+        value = self[key] = self._compute(key)
+        return value
 
 
 class WireError(ValueError):

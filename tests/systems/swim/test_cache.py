@@ -1,6 +1,6 @@
 """The cache of encodings."""
 
-from simharness.systems.swim.cache import Cache
+from simharness.systems.swim.wire import Cache
 
 
 def test_a_value_is_computed_again_only_after_the_cache_was_full() -> None:

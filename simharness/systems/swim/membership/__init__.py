@@ -27,9 +27,9 @@ from simharness.systems.swim.membership.library import (
     RestartRejoins,
     ShortOutage,
     TrafficIsBounded,
+    properties,
 )
 from simharness.systems.swim.membership.member import Member
-from simharness.systems.swim.membership.suite import properties
 
 __all__ = [
     "DeathAfterOutage",

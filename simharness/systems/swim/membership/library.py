@@ -1,22 +1,25 @@
-"""The membership properties.
+"""The membership properties, and `properties`, which applies them all to a member in one line.
 
 Most differ only in their faults, and share the claims of `expectations.py`. Those that judge
 something other than the views, or judge them differently, override `_expect`.
 """
 
-from collections.abc import Iterator
-from typing import Final
+import sys
+from collections.abc import Collection, Iterator
+from typing import Any, Final
 
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import simharness as sim
 from simharness.extension import Assertion, Facts
+from simharness.support.errors import ArgumentError
+from simharness.support.safe_repr import shown
 from simharness.systems.swim.assertions import ConvergenceAfter
 from simharness.systems.swim.assertions.accusations import NoNewAccusation
 from simharness.systems.swim.assertions.incarnation_rules import IncarnationRulesHold
 from simharness.systems.swim.assertions.load import LoadBounded
-from simharness.systems.swim.membership.base import RuleProperty, ScriptedProperty
+from simharness.systems.swim.membership.base import MembershipProperty, RuleProperty, ScriptedProperty
 from simharness.systems.swim.membership.expectations import is_lossy
 from simharness.systems.swim.membership.member import Member
 from simharness.systems.swim.membership.script import Script
@@ -304,3 +307,65 @@ class NoHeadOfLineBlocking(ScriptedProperty):
     def _draw_faults(cls, script: Script) -> None:
         script.wait_briefly()
         script.restart(script.pick_peer(), script.pick_length_ns((10, 50, 1), cls.member.settle_ns))
+
+
+_ALL: Final = (
+    OneLinkCut,
+    ShortOutage,
+    DeathIsDetected,
+    LastSurvivor,
+    PartitionHeals,
+    RestartRejoins,
+    DeathAfterOutage,
+    PartitionAfterDeath,
+    GossipFlap,
+    TrafficIsBounded,
+    NoHeadOfLineBlocking,
+    Healthy,
+    RandomFaults,
+    NoFlap,
+)
+"""Short and simple runs come first, so that `pytest -x` soon stops at the failure that is easiest to understand."""
+
+
+def properties(member: Member, *, without: Collection[type[MembershipProperty]] = (), **attributes: Any) -> type:
+    """Return a class with every membership property that applies to `member`. Assign it to a name in a test module.
+
+    `NoHeadOfLineBlocking` applies only with a relay. The properties about
+    members that come back do not apply if Dead is final. A property that lacks its events is
+    Inconclusive, and names them.
+
+    Args:
+        member: The protocol.
+        without: The properties to leave out, for example to subclass them with other settings or a marker.
+        attributes: Attributes for every property, such as `max_examples` or further `assertions`.
+
+    Raises:
+        InputError: If an argument is wrong, or if `ShortOutage` is included and no tolerated outage is declared.
+
+    Example:
+        >>> from simharness.systems.swim import membership
+        >>> MEMBER = membership.Member("swim", settle_ms=30_000)
+        >>> TestSwim = membership.properties(MEMBER, without=[membership.ShortOutage], max_examples=5)
+    """
+    _check_arguments(member, without)
+    # pytest collects a property only in the module that defines it.
+    module = sys._getframe(1).f_globals["__name__"]  # noqa: SLF001  # as `collections.namedtuple` does
+    namespace: dict[str, Any] = {"__module__": module, "__test__": True}
+    for base in _ALL:
+        if base in without or base.why_not_applicable(member):
+            continue
+        own = {"__module__": module, "__doc__": base.__doc__, "member": member, **attributes}
+        try:
+            namespace[base.__name__] = type(base.__name__, (base,), own)
+        except TypeError as mistake:
+            raise ArgumentError("membership.properties", str(mistake)) from None
+    return type("MembershipProperties", (), namespace)
+
+
+def _check_arguments(member: object, without: object) -> None:
+    if not isinstance(member, Member):
+        raise ArgumentError("membership.properties(member)", f"must be a `membership.Member`, not {shown(member)}")
+    if not (isinstance(without, Collection) and all(item in _ALL for item in without)):
+        rule = f"must list properties such as `[membership.GossipFlap]`, not {shown(without)}"
+        raise ArgumentError("membership.properties(without)", rule)
