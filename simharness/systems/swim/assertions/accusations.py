@@ -6,8 +6,8 @@ there, so probe events are not needed.
 """
 
 from simharness import Scenario
-from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion, SnapshotView, Subscription
-from simharness.systems.swim.assertions.cluster import Cluster, Views, why_too_few
+from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion
+from simharness.systems.swim.assertions.cluster import Cluster, ViewsChecker, why_too_few
 from simharness.systems.swim.assertions.events import ALIVE, SUSPECT, UNKNOWN
 
 
@@ -33,38 +33,24 @@ class NoNewAccusation(SafetyAssertion, frozen=True, kw_only=True, tag="no_new_ac
         return _NoNewAccusationChecker(self, Cluster(scenario))
 
 
-class _NoNewAccusationChecker(Checker):
+class _NoNewAccusationChecker(ViewsChecker):
     """Follows the views from the start of the run, and compares each transition in the window with the view before it."""
 
     def __init__(self, assertion: NoNewAccusation, cluster: Cluster) -> None:
-        super().__init__()
-        self._peers = assertion.peers
+        super().__init__(assertion.peers, assertion.peers, cluster)
         self._allows_suspect = assertion.allows_suspect
         self._start_ns = assertion.window_start_ns
         self._end_ns = assertion.window_end_ns
-        self._views = Views(assertion.peers, cluster)
         self.wake(self._end_ns)
 
-    def subscriptions(self) -> tuple[Subscription, ...]:
-        return self._views.subscriptions(self._peers, self._on_transition, self._on_status_event)
-
-    def snapshot_hosts(self) -> tuple[str, ...]:
-        return self._views.snapshot_hosts(self._peers)
-
-    def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
-        self._views.on_snapshot(at_ns, host, snapshot, key)
-
-    def _on_status_event(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        self._views.on_status_event(at_ns, host, event, key)
-
-    def _on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+    def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         assert host is not None
         subject = str(event.get("peer"))
         # A reporter may omit `from`. For a bundled peer, a snapshot of this instant may already show the new state.
-        old_state = self._state(host, subject) if host in self._views.reporters else event.get("from")
+        old_state = self._state(host, subject) if host in self.views.reporters else event.get("from")
         new_state = event.get("to")
-        self._views.on_transition(at_ns, host, event, key)
-        if subject == host or subject not in self._peers or new_state == old_state:
+        self.views.on_transition(at_ns, host, event, key)
+        if subject == host or subject not in self.observers or new_state == old_state:
             return
         if self._allows_suspect:
             is_accusation = old_state in (ALIVE, SUSPECT) and new_state not in (ALIVE, SUSPECT)
@@ -75,10 +61,10 @@ class _NoNewAccusationChecker(Checker):
             self.conclude("Fail", EvidenceRef(at_ns, "", key))
 
     def on_passed(self, _at_ns: int) -> None:
-        without_view = [peer for peer in self._peers if not self._views.is_complete(peer)]
+        without_view = [peer for peer in self.observers if not self.views.is_complete(peer)]
         if without_view:
-            self.inconclusive(*self._views.describe_missing(without_view[0]))
-        elif any(self._holds_alive(observer, subject) for observer in self._peers for subject in self._peers):
+            self.inconclusive(*self.views.describe_missing(without_view[0]))
+        elif any(self._holds_alive(observer, subject) for observer in self.observers for subject in self.observers):
             self.conclude("Pass")
         else:
             self.inconclusive(
@@ -89,5 +75,5 @@ class _NoNewAccusationChecker(Checker):
         return observer != subject and self._state(observer, subject) == ALIVE
 
     def _state(self, observer: str, subject: str) -> str:
-        belief = self._views.belief(observer, subject)
+        belief = self.views.belief(observer, subject)
         return UNKNOWN if belief is None else belief.state

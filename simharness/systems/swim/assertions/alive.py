@@ -6,8 +6,7 @@ view. Missing information makes the verdict Inconclusive, unless the known views
 show a violation.
 """
 
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator
 
 from simharness import Scenario
 from simharness.extension import (
@@ -17,15 +16,13 @@ from simharness.extension import (
     EvidenceRef,
     Facts,
     Payload,
-    SafetyAssertion,
     SnapshotView,
-    Subscription,
 )
-from simharness.systems.swim.assertions.cluster import Cluster, Views, describe_belief, single_peer_errors, why_too_few
+from simharness.systems.swim.assertions.cluster import AboutEachOther, Cluster, ViewsChecker, describe_belief
 from simharness.systems.swim.assertions.events import ALIVE, CHECK_WHILE_UP, SUSPECT, UNKNOWN
 
 
-class AllAliveAt(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_at"):
+class AllAliveAt(AboutEachOther, frozen=True, kw_only=True, tag="all_alive_at"):
     """At `at_ns` each of `peers` holds the others Alive.
 
     Example:
@@ -36,22 +33,6 @@ class AllAliveAt(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_at")
     at_ns: int
     peers: tuple[str, ...]
 
-    @classmethod
-    def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
-        """Refuse a single peer.
-
-        :meta private:
-        """
-        del complete
-        return single_peer_errors(values)
-
-    def why_it_cannot_fail(self) -> str:
-        """Find too few peers.
-
-        :meta private:
-        """
-        return why_too_few(self.peers)
-
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run.
 
@@ -60,7 +41,7 @@ class AllAliveAt(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_at")
         return _AllAliveAtChecker(self, Cluster(scenario))
 
 
-class AllAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="all_alive_throughout"):
+class AllAliveThroughout(AboutEachOther, frozen=True, kw_only=True, tag="all_alive_throughout"):
     """In the whole window each of `peers` holds the others Alive.
 
     Example:
@@ -82,22 +63,6 @@ class AllAliveThroughout(SafetyAssertion, frozen=True, kw_only=True, tag="all_al
 
         return AssertionTemplate(bind)
 
-    @classmethod
-    def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
-        """Refuse a single peer.
-
-        :meta private:
-        """
-        del complete
-        return single_peer_errors(values)
-
-    def why_it_cannot_fail(self) -> str:
-        """Find too few peers.
-
-        :meta private:
-        """
-        return why_too_few(self.peers) or super().why_it_cannot_fail()
-
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run.
 
@@ -114,36 +79,14 @@ class NoneDeadThroughout(AllAliveThroughout, frozen=True, kw_only=True, tag="non
         return _AllAliveThroughoutChecker(self, Cluster(scenario), accepted=(ALIVE, SUSPECT))
 
 
-class _AllAliveChecker(Checker):
-    """The base of both checkers: keeps `views` up to date with the states that `peers` hold for each other."""
+class _AllAliveChecker(ViewsChecker):
+    """The base of both checkers: follows the states that `peers` hold for each other."""
 
     def __init__(self, peers: tuple[str, ...], cluster: Cluster, accepted: tuple[str, ...]) -> None:
-        super().__init__()
+        super().__init__(peers, peers, cluster)
         self.peers = peers
         self.accepted = accepted
         """The states that are not a violation."""
-        self.views = Views(peers, cluster)
-
-    def subscriptions(self) -> tuple[Subscription, ...]:
-        """Subscribe to transitions recorded by the named observers, kills and resurrections."""
-        return self.views.subscriptions(self.peers, self.on_transition, self.on_status_event)
-
-    def snapshot_hosts(self) -> tuple[str, ...]:
-        """Subscribe to the snapshots of the named peers."""
-        return self.views.snapshot_hosts(self.peers)
-
-    def on_status_event(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        """Update the views after a fault or a stage's halt."""
-        self.views.on_status_event(at_ns, host, event, key)
-
-    def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        """Update the view of `host`."""
-        if host is not None:
-            self.views.on_transition(at_ns, host, event, key)
-
-    def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
-        """Update the view of `host` from its snapshot."""
-        self.views.on_snapshot(at_ns, host, snapshot, key)
 
     def other_peers(self, observer: str) -> Iterator[str]:
         """Yield the other named peers."""

@@ -11,16 +11,18 @@ Nothing here calls the hosts' code, so a saved run can be checked without that c
 """
 
 from collections.abc import Container, Iterable, Iterator, Mapping
-from typing import Any, Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
 import msgspec
 
 from simharness import Scenario
 from simharness.extension import (
+    Checker,
     EvidenceRef,
     Handler,
     MissedUpdate,
     Payload,
+    SafetyAssertion,
     SnapshotView,
     Subscription,
     recorded_mutation,
@@ -88,10 +90,22 @@ def _member_facts(peer: str, kind: str, tick_period_ns: int, config: Mapping[str
     )
 
 
-def single_peer_errors(values: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    """Yield a (field, message) error if `peers` has just one peer, because the assertion would be vacuous."""
-    if len(set(values.get("peers", ()))) == 1:
-        yield "peers", "names one peer; what peers hold of each other needs at least two"
+class AboutEachOther(SafetyAssertion, frozen=True, kw_only=True):
+    """The family of assertions about what `peers` hold of each other, which need at least two peers."""
+
+    if TYPE_CHECKING:
+        peers: tuple[str, ...]
+
+    @classmethod
+    def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
+        """Refuse a single peer."""
+        del complete
+        if len(set(values.get("peers", ()))) == 1:
+            yield "peers", "names one peer; what peers hold of each other needs at least two"
+
+    def why_it_cannot_fail(self) -> str:
+        """Find too few peers."""
+        return why_too_few(self.peers) or super().why_it_cannot_fail()
 
 
 def why_too_few(peers: Iterable[str]) -> str:
@@ -319,3 +333,33 @@ class Views:
 
         self._beliefs[observer] = beliefs
         self._view_evidence[observer] = ref
+
+
+class ViewsChecker(Checker):
+    """A checker that keeps `views` up to date with the states that `observers` hold for `subjects`."""
+
+    def __init__(self, observers: tuple[str, ...], subjects: tuple[str, ...], cluster: Cluster) -> None:
+        super().__init__()
+        self.observers = observers
+        self.views = Views(subjects, cluster)
+
+    def subscriptions(self) -> tuple[Subscription, ...]:
+        """Subscribe to transitions recorded by the observers, kills and resurrections."""
+        return self.views.subscriptions(self.observers, self.on_transition, self.on_status_event)
+
+    def snapshot_hosts(self) -> tuple[str, ...]:
+        """Subscribe to the snapshots of the observers."""
+        return self.views.snapshot_hosts(self.observers)
+
+    def on_status_event(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+        """Update the views after a fault or a stage's halt."""
+        self.views.on_status_event(at_ns, host, event, key)
+
+    def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+        """Update the view of `host`."""
+        if host is not None:
+            self.views.on_transition(at_ns, host, event, key)
+
+    def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
+        """Update the view of `host` from its snapshot."""
+        self.views.on_snapshot(at_ns, host, snapshot, key)

@@ -5,8 +5,8 @@ An *observer* is a peer whose view is checked. Both assertions pass at the first
 (see `cluster.py`) is known at every instant. For the bundled kinds, only snapshots in the window count.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
 from simharness import NS_PER_MS, Scenario, fault
 from simharness.extension import (
@@ -22,12 +22,11 @@ from simharness.extension import (
     Subscription,
 )
 from simharness.systems.swim.assertions.cluster import (
+    AboutEachOther,
     Belief,
     Cluster,
     Views,
     describe_belief,
-    single_peer_errors,
-    why_too_few,
 )
 from simharness.systems.swim.assertions.events import (
     ADD_SNAPSHOTS,
@@ -41,7 +40,7 @@ from simharness.systems.swim.assertions.events import (
 )
 
 
-class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="convergence_after"):
+class ConvergenceAfter(AboutEachOther, frozen=True, kw_only=True, tag="convergence_after"):
     """Within `within_ns` after `after_ns` the peers `peers` agree on the state of every peer.
 
     Only those of `peers` that are up must agree, but they must agree about every member of their
@@ -70,22 +69,6 @@ class ConvergenceAfter(SafetyAssertion, frozen=True, kw_only=True, tag="converge
                 yield ConvergenceAfter(after_ns=after_ns, within_ns=within_ns, peers=facts.peers(kind))
 
         return AssertionTemplate(bind)
-
-    @classmethod
-    def parameter_errors(cls, values: Mapping[str, Any], *, complete: bool) -> Iterator[tuple[str, str]]:
-        """Refuse a single peer.
-
-        :meta private:
-        """
-        del complete
-        return single_peer_errors(values)
-
-    def why_it_cannot_fail(self) -> str:
-        """Find too few peers.
-
-        :meta private:
-        """
-        return why_too_few(self.peers)
 
     def checker(self, scenario: Scenario) -> Checker:
         """Return a new checker for one run.

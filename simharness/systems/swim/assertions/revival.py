@@ -1,8 +1,8 @@
 """The assertion `peer_stays_dead`, which detects that stale gossip revives a crashed member."""
 
 from simharness import Scenario
-from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion, SnapshotView, Subscription
-from simharness.systems.swim.assertions.cluster import Cluster, Views, describe_belief
+from simharness.extension import Checker, EvidenceRef, Payload, SafetyAssertion
+from simharness.systems.swim.assertions.cluster import Cluster, ViewsChecker, describe_belief
 from simharness.systems.swim.assertions.events import ALIVE, SUSPECT
 
 
@@ -37,36 +37,22 @@ class PeerStaysDead(SafetyAssertion, frozen=True, kw_only=True, tag="peer_stays_
         return _PeerStaysDeadChecker(self, Cluster(scenario))
 
 
-class _PeerStaysDeadChecker(Checker):
+class _PeerStaysDeadChecker(ViewsChecker):
     """Checks the views at both ends of the window, and each transition in between."""
 
     def __init__(self, assertion: PeerStaysDead, cluster: Cluster) -> None:
-        super().__init__()
+        super().__init__(assertion.observers, (assertion.peer,), cluster)
         self._peer = assertion.peer
-        self._observers = assertion.observers
         self._start_ns = assertion.window_start_ns
         self._end_ns = assertion.window_end_ns
         self._no_revival_from_ns = assertion.no_revival_from_ns
         self._accusers: set[str] = set()
         """The observers that have moved the peer out of Alive since `no_revival_from_ns`."""
-        self._views = Views((assertion.peer,), cluster)
         self.wake(self._start_ns)
 
-    def subscriptions(self) -> tuple[Subscription, ...]:
-        return self._views.subscriptions(self._observers, self._on_transition, self._on_status_event)
-
-    def snapshot_hosts(self) -> tuple[str, ...]:
-        return self._views.snapshot_hosts(self._observers)
-
-    def on_snapshot(self, at_ns: int, host: str, snapshot: SnapshotView, key: int) -> None:
-        self._views.on_snapshot(at_ns, host, snapshot, key)
-
-    def _on_status_event(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
-        self._views.on_status_event(at_ns, host, event, key)
-
-    def _on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
+    def on_transition(self, at_ns: int, host: str | None, event: Payload, key: int) -> None:
         assert host is not None
-        self._views.on_transition(at_ns, host, event, key)
+        self.views.on_transition(at_ns, host, event, key)
         if event.get("peer") != self._peer or at_ns > self._end_ns or self.outcome is not None:
             return
         state = event["to"]
@@ -80,16 +66,16 @@ class _PeerStaysDeadChecker(Checker):
             self._accusers.add(host)
 
     def on_passed(self, at_ns: int) -> None:
-        for observer in self._observers:
-            belief = self._views.belief(observer, self._peer)
+        for observer in self.observers:
+            belief = self.views.belief(observer, self._peer)
             if belief is not None and belief.state in (ALIVE, SUSPECT):
                 self.note = describe_belief(observer, self._peer, belief.state)
-                self.missed_update = self._views.missed_update(observer, self._peer)
-                self.conclude("Fail", *self._views.failure_evidence(at_ns, [observer], belief.evidence))
+                self.missed_update = self.views.missed_update(observer, self._peer)
+                self.conclude("Fail", *self.views.failure_evidence(at_ns, [observer], belief.evidence))
                 return
         if at_ns < self._end_ns:
             self.wake(self._end_ns)
-        elif without_view := [peer for peer in self._observers if not self._views.is_complete(peer)]:
-            self.inconclusive(*self._views.describe_missing(without_view[0]))
+        elif without_view := [peer for peer in self.observers if not self.views.is_complete(peer)]:
+            self.inconclusive(*self.views.describe_missing(without_view[0]))
         else:
             self.conclude("Pass")
