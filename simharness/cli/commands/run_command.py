@@ -29,7 +29,7 @@ from simharness.simulator.bundle.reader import Bundle
 from simharness.simulator.disk.interface import interrupted_call_note
 from simharness.simulator.engine.engine import Engine
 from simharness.simulator.engine.execution import BUDGET_RULES, DEFAULT_LIMITS, MAX_MESSAGES, Limits, Termination
-from simharness.simulator.engine.records import Record
+from simharness.simulator.engine.records import Record  # noqa: TC001  # the types of a run are loaded anyway
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.overrides import Overrides, bugs_switched_on, option_warnings
 from simharness.simulator.plugins.registry import Kinds

@@ -40,8 +40,10 @@ class Commands:
                 rule="unknown-command", detail=f"answers the command {shown(answer.id)}, which it was not given"
             )
         if answer.outcome not in ("ok", "fail", "unknown"):
-            detail = f"the outcome of an answer is {shown(answer.outcome)}, not ok, fail or unknown"
-            raise abort(rule="unknown-action", detail=detail)
+            raise abort(
+                rule="unknown-action",
+                detail=f"the outcome of an answer is {shown(answer.outcome)}, not ok, fail or unknown",
+            )
         try:  # make two copies, because the test code that reads `answers` may modify its copy
             recorded = canonical_json.copy({"result": answer.result})
             returned = canonical_json.copy({"result": answer.result})
