@@ -6,6 +6,7 @@ import pytest
 
 import simharness as sim
 from simharness.simulator.hosts.kind import describe_invalid_kind
+from simharness.simulator.plugins.fault_classes import CORE_FAULTS, ENDS
 from simharness.simulator.scenario.mutations import LOADED_CLASSES
 from tests.faults import MUTATION_TYPES
 
@@ -37,3 +38,13 @@ def test_accepts_refuses_a_string() -> None:
     kind = NamesAString()
     kind.accepts = ("peer_slow",)
     assert "list classes such as `sim.fault.PeerSlow`" in describe_invalid_kind(kind)
+
+
+def test_each_fault_of_the_core_lists_its_symptoms() -> None:
+    """The default is none, so a fault that forgets them would fail correct services."""
+    assert {kind for kind, cls in CORE_FAULTS.items() if not cls.symptoms} == ENDS
+
+
+def test_killing_only_a_child_is_not_a_crash() -> None:
+    assert sim.fault.ProcessExit(peer="a").is_crash()
+    assert not sim.fault.ProcessExit(peer="a", only_child=True).is_crash()

@@ -11,8 +11,8 @@ from simharness.systems.swim import membership
 from simharness.systems.swim.membership import (  # pytest must not collect an imported property
     Healthy,
     Member,
+    library,
     member,
-    suite,
 )
 from tests.documents import ROOT
 from tests.stateful.running import run_pytest
@@ -145,6 +145,6 @@ def test_a_wrong_argument_is_refused(name, value):
         Member("swim", **{"settle_ms": 1_000, name: value})
 
 
-@pytest.mark.parametrize("module", [membership, member, suite])
+@pytest.mark.parametrize("module", [membership, member, library])
 def test_the_docstring_examples_run(module):
     assert doctest.testmod(module, extraglobs={"__name__": "example"}).failed == 0
