@@ -16,6 +16,7 @@ PYTORCH_PROPERTIES = f"{SYSTEMS}training/pytorch/"
 HOST_CALLERS = (
     f"{PACKAGE}simulator/engine/host_runtime.py",
     f"{PACKAGE}simulator/engine/clocks.py",
+    f"{PACKAGE}simulator/engine/commands.py",
     f"{PACKAGE}simulator/engine/peer_state.py",
 )
 """The parts of the engine that use the return values of hosts."""
