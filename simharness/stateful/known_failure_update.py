@@ -36,7 +36,6 @@ from simharness.simulator.checks.counts import EventCount
 from simharness.simulator.checks.named_check import NamedCheck
 from simharness.simulator.checks.templates import Facts
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.faults.peers import Restart
 from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.simulator.scenario.triggers import Triggered, mutation_of
@@ -132,7 +131,7 @@ def _has_allowed_target(entry: Mutation | Triggered, allowed: Faults, base: Scen
         # The fault follows an event, and its target depends on which peer records that event.
         possible_recorders = entry.after.peers or [peer.id for peer in base.peers]
         return all(peer in allowed_ids for peer in possible_recorders)
-    if isinstance(entry, Restart):  # it can take down several peers
+    if entry.peers_targeted():  # a restart can take down several peers
         return all(peer in allowed_ids for peer in targets)
     # A network fault needs only one allowed end.
     return any(peer in allowed_ids for peer in targets)

@@ -17,7 +17,7 @@ from simharness.search.draws._hypothesis import Draws
 from simharness.search.draws.numbers import POOL, seeds
 from simharness.search.example.simulation import Simulation
 from simharness.search.nemesis.fault_timing import FaultTiming
-from simharness.search.nemesis.plans import REBOOTS, Cue, Incident, Plan, Role, Step, Window
+from simharness.search.nemesis.plans import Cue, Incident, Plan, Role, Step, Window
 from simharness.simulator.plugins.fault_classes import fault_class
 from simharness.simulator.scenario.faults.disks import DiskCorruption, DiskCrash, DiskFull, DiskSyncFailure
 from simharness.simulator.scenario.faults.peers import PeerPause, PeerSlow, Restart
@@ -109,7 +109,7 @@ def draw_work_instants(draws: Draws) -> list[int]:
 
 
 def _draw_step(draws: Draws, kind: str, role: Role, window: Window) -> Step:
-    durations_ms = window.allowed.down_ms if issubclass(fault_class(kind), REBOOTS) else window.allowed.duration_ms
+    durations_ms = window.allowed.down_ms if fault_class(kind).is_reboot else window.allowed.duration_ms
     return Step(kind, role, delay_ms=0, duration_ms=draws(durations_ms), seed=draws(seeds()))
 
 

@@ -87,8 +87,6 @@ class History(NamedTuple):
     """Replaces the rows."""
     sections: Sequence[Section] = ()
     """The context of a failed history, such as its faults. They precede the rows."""
-    faults: Sequence[HistoryRow] = ()
-    """Every fault up to the failure, in chronological order. `rows` has only the nearest ones."""
     examination: Examination = Examination()
 
     @property

@@ -172,7 +172,7 @@ class Story:
         total_count = _count_requests(run, failed_ns) + _count_records(timeline, faults, failed_ns)
         listed_count = sum(row.records for row in named_rows if row.at_ns <= failed_ns)
         left_out = max(total_count - listed_count, 0)
-        return History(named_rows, left_out, sections=sections, faults=_all_fault_rows(timeline, failed_ns))
+        return History(named_rows, left_out, sections=sections)
 
     def request_rows(self, cited: Sequence[Event], failed_ns: int) -> list[HistoryRow]:
         """Return the rows that replace the events, and the messages that are not plain. `cited` is the evidence."""
@@ -464,13 +464,3 @@ def _lost_rows(timeline: Timeline, failure: FailedCheck, failed_ns: int) -> Iter
 
 def _fault_text(fault: FaultSpan) -> str:
     return fault.label if fault.is_instant else f"{fault.label}, until {seconds(fault.end_ns)}"
-
-
-def _all_fault_rows(timeline: Timeline, failed_ns: int) -> list[HistoryRow]:
-    rows = []
-    for index, fault in enumerate(timeline.faults):
-        if fault.start_ns <= failed_ns:
-            text = _fault_text(fault)
-            rank = distance_ns(failed_ns, fault.start_ns, fault.end_ns)
-            rows.append(HistoryRow(fault.start_ns, index, fault.peer or "network", text, "fault", rank=rank))
-    return rows

@@ -17,7 +17,6 @@ from simharness.search.draws._hypothesis import Draws
 from simharness.search.draws.numbers import POOL, seeds
 from simharness.search.nemesis.action_plans import draw_action_plan, draw_aim, draw_lone_actions
 from simharness.search.nemesis.plans import (
-    HALTS,
     MAX_KINDS,
     Cue,
     Incident,
@@ -30,12 +29,11 @@ from simharness.search.nemesis.plans import (
     draw_kinds,
     draw_power_limit,
     draw_series,
+    is_outage,
 )
 from simharness.simulator.plugins.fault_classes import fault_class
-from simharness.simulator.scenario.faults.network import Cut
 from simharness.support.units import NS_PER_MS
 
-OUTAGES: Final = (Cut, *HALTS)
 _SERIES_LENGTH: Final = 6
 """How many incidents of a dense plan share their kinds."""
 _HAS_FAILOVER: Final = (False, True, True)
@@ -54,7 +52,7 @@ def draw_dense_plan(draws: Draws, window: Window) -> Plan:
     """Draw several series of incidents, and the noise. The due kinds join the first series, or else make the noise."""
     if window.is_quiet and (outage := _draw_long_outage(draws, window)):
         return Plan(outage, start_ms=0, incidents=())
-    outage_kinds = [kind for kind in window.fault_kinds if issubclass(fault_class(kind), OUTAGES)]
+    outage_kinds = [kind for kind in window.fault_kinds if is_outage(kind)]
     if window.due_action and outage_kinds and window.allowed.events == ():
         return draw_action_plan(draws, outage_kinds, window)
     main_kinds = [kind for kind in window.fault_kinds if not is_noise(kind)] or window.fault_kinds
@@ -100,7 +98,7 @@ def _draw_noise(draws: Draws, kind: str, window: Window) -> Incident:
 
 def _draw_failover(draws: Draws, kinds: Sequence[str], sequel: Incident, window: Window) -> list[Incident]:
     """Return an outage of the leader that outlasts a failover, and then `sequel`, which lets that failover end."""
-    outage_kinds = [kind for kind in kinds if issubclass(fault_class(kind), OUTAGES)]
+    outage_kinds = [kind for kind in kinds if is_outage(kind)]
     if not outage_kinds or window.has_one_server:
         return [sequel]
     outage = draw_incident(draws, [draws.pick(outage_kinds)], window)
@@ -114,7 +112,7 @@ def _draw_failover(draws: Draws, kinds: Sequence[str], sequel: Incident, window:
 
 def is_noise(kind: str) -> bool:
     """Tell whether a kind leaves the members running and connected, and is seldom the cause of a failure."""
-    return fault_class(kind).plan_weight == 1 and not issubclass(fault_class(kind), OUTAGES)
+    return fault_class(kind).plan_weight == 1 and not is_outage(kind)
 
 
 def _draw_mild_background(draws: Draws, window: Window) -> Iterator[Step]:
@@ -127,7 +125,7 @@ def _draw_mild_background(draws: Draws, window: Window) -> Iterator[Step]:
 
 
 def _draw_long_outage(draws: Draws, window: Window) -> tuple[Step, ...]:
-    kinds = [kind for kind in window.fault_kinds if issubclass(fault_class(kind), OUTAGES)]
+    kinds = [kind for kind in window.fault_kinds if is_outage(kind)]
     if not (window.long_outage_ms and kinds) or window.allowed.events:
         return ()
     role = draws.pick((Role.LEADER, Role.FOLLOWER, Role.MINORITY))

@@ -8,20 +8,18 @@ from msgspec.structs import replace
 from simharness.search.draws._hypothesis import Draws, draw_seeded
 from simharness.search.example.simulation import Simulation
 from simharness.search.nemesis.minority import Minority
-from simharness.search.nemesis.plans import HALTS, Cue, Incident, Plan, Role, Step, Window
+from simharness.search.nemesis.plans import Cue, Incident, Plan, Role, Step, Window, is_outage
 from simharness.search.nemesis.subject import Moment, Subject
 from simharness.search.nemesis.targets import Situation, action_of_step, faults_of_step, peers_in_role
 from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.network import Cut, Heal, OneWayCut, Partition
 from simharness.simulator.scenario.faults.peers import (
     PeerKill,
-    PeerStop,
     ProcessExit,
     ProcessSignal,
     Restart,
-    kills_child,
 )
-from simharness.simulator.scenario.mutations import Mutation, PeerMutation, kind_of
+from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.support.units import NS_PER_MS
 
 _CUTS: Final = (Partition.kind, OneWayCut.kind)
@@ -113,7 +111,7 @@ class StepInjector:
         self.steps_taken += 1
         self.over_ns = max(self.over_ns, end_ns)
         for fault in faults:
-            if isinstance(fault, (Cut, *HALTS)):
+            if is_outage(fault.kind):
                 self.outages_over_ns = max(self.outages_over_ns, end_ns)
             if isinstance(fault, Cut):
                 self._inject_cut(fault, end_ns, moment)
@@ -156,7 +154,7 @@ class StepInjector:
         if (redirected := self._redirect(fault)) is None:
             return
         fault = redirected
-        peer = fault.peers_hit()[0] if isinstance(fault, PeerMutation | Restart) else None
+        peer = next(iter(fault.peers_targeted()), None)
         running = self._running_peers(fault.at_ns)
         if peer is not None and peer not in running:
             return
@@ -171,8 +169,8 @@ class StepInjector:
         repairs = self._repairs(fault, end_ns)
         for mutation in (fault, *repairs):
             self._subject.inject(mutation, moment.trigger)
-        if peer is not None and isinstance(fault, PeerStop | Restart | DiskCorruption) and not kills_child(fault):
-            is_for_good = isinstance(fault, PeerStop) and not repairs
+        if peer is not None and fault.halts_peer and (fault.is_reboot or fault.is_lasting()):
+            is_for_good = fault.is_lasting() and not repairs
             self._restart_ns_by_peer[peer] = self._window.last_ns if is_for_good else end_ns
             self._restarting.append(peer)
 

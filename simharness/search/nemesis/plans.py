@@ -33,9 +33,8 @@ from simharness.search.faults.allowed import Faults, Ints
 from simharness.search.faults.state import FaultState
 from simharness.search.nemesis.minority import Minority
 from simharness.simulator.plugins.fault_classes import ENDS, fault_class
-from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.network import Cut
-from simharness.simulator.scenario.faults.peers import PeerPause, PeerStop, Restart
+from simharness.simulator.scenario.faults.peers import PeerPause
 from simharness.simulator.scenario.mutations import PeerMutation
 from simharness.support.units import NS_PER_MS, U63_MAX
 
@@ -211,9 +210,6 @@ class Window(NamedTuple):
 MAX_KINDS: Final = 3
 _KIND_COUNTS: Final = (1, 2, 2, MAX_KINDS)
 """Few kinds per example make it likely that two particular faults meet (swarm testing, Groce et al. 2012)."""
-REBOOTS: Final = (Restart, DiskCorruption)
-"""The faults whose duration is the time for which a peer is down."""
-HALTS: Final = (PeerPause, PeerStop, *REBOOTS)
 _FURTHER_INCIDENTS: Final = (0, 5, 5)
 """Some bugs need the same incident many times. The others are found sooner if the incidents differ."""
 _HAS_KIND: Final = (True, True, True, False)
@@ -257,6 +253,11 @@ def draw_plan(draws: Draws, window: Window) -> Plan:
         start_ms = 0  # it counts the messages from the first one, or too few might be left
     background = _draw_background(draws, window)
     return Plan(background, start_ms, tuple(incidents), keeps_power_of_majority=draw_power_limit(draws, window))
+
+
+def is_outage(kind: str) -> bool:
+    """Tell whether a fault of this kind cuts a peer off, or halts it."""
+    return fault_class(kind).halts_peer or issubclass(fault_class(kind), Cut)
 
 
 def draw_power_limit(draws: Draws, window: Window) -> bool:
@@ -317,7 +318,7 @@ def draw_incident(draws: Draws, kinds: Sequence[str], window: Window) -> Inciden
     steps: list[Step] = []
     delays_ms = sorted([draws.pick(_DELAYS_MS) for _ in kinds])
     for kind, delay_ms in zip(draws.shuffled(kinds), delays_ms, strict=True):
-        if issubclass(fault_class(kind), REBOOTS):
+        if fault_class(kind).is_reboot:
             # Keep it short, so that the peer is back while the others still rely on its promises.
             duration_ms = min([draws(allowed.down_ms) for _ in range(_CANDIDATES)])
         else:
@@ -350,10 +351,9 @@ def _draw_role(draws: Draws, cue: Cue, kind: str, previous: Step | None) -> Role
         if cue is Cue.MESSAGE:
             return draws.pick((Role.ACTOR, Role.RECEIVER))
         return draws.pick((Role.ACTOR, Role.ACTOR, role))
-    if issubclass(fault_class(kind), HALTS) and issubclass(fault_class(previous.kind), HALTS):
-        return _COUNTERPARTS.get(
-            previous.role, Role.LEADER
-        )  # on one peer, the second fault would only replace the first
+    if fault_class(kind).halts_peer and fault_class(previous.kind).halts_peer:
+        # On one peer, the second fault would only replace the first.
+        return _COUNTERPARTS.get(previous.role, Role.LEADER)
     if cue is Cue.MESSAGE:
         return draws.pick((Role.PREVIOUS, _COUNTERPARTS.get(previous.role, role)))
     return draws.pick((Role.PREVIOUS, Role.PREVIOUS, Role.PREVIOUS, role))

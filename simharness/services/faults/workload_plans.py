@@ -13,8 +13,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from simharness.processes.outages import MAX_SHORT_NS
-from simharness.search.nemesis.dense_plans import OUTAGES
-from simharness.search.nemesis.plans import REBOOTS
+from simharness.search.nemesis.plans import is_outage
 from simharness.services.faults.block_options import longest_ns
 from simharness.services.faults.planned_example import Findings, Isolation, PlanChoices, PlannedExample
 from simharness.services.shared.service_table import USUAL_TIMEOUT_SECONDS, WorkloadPace, round_ns_for
@@ -157,6 +156,6 @@ class WorkloadPlans:
 
 def _causes_timeouts(block: Mapping[str, Any]) -> bool:
     """Tell whether a block allows outages that outlast the usual timeout of a call, or has no workload."""
-    outages = [cls for cls in map(fault_class, block["faults"]) if issubclass(cls, OUTAGES)]
-    lengths_ns = [longest_ns(block, "down_ms" if issubclass(cls, REBOOTS) else "duration_ms") for cls in outages]
+    outages = map(fault_class, filter(is_outage, block["faults"]))
+    lengths_ns = [longest_ns(block, "down_ms" if cls.is_reboot else "duration_ms") for cls in outages]
     return "workload" not in block or max(lengths_ns, default=0) > USUAL_TIMEOUT_SECONDS * NS_PER_S

@@ -64,15 +64,11 @@ from simharness.services.shared.world_requests import (
     Injection,
 )
 from simharness.services.system.definitions import Service, ServiceSystem, as_tuple
-from simharness.simulator.scenario.faults.disks import DiskCorruption
 from simharness.simulator.scenario.faults.network import Cut, Heal, Partition
 from simharness.simulator.scenario.faults.peers import (
     PeerKill,
     PeerPause,
     PeerResurrect,
-    ProcessExit,
-    Restart,
-    kills_child,
 )
 from simharness.simulator.scenario.mutations import Mutation, as_table
 from simharness.support.errors import ArgumentError
@@ -529,7 +525,7 @@ class World:
                 refuse(mutation, "peer", "its program must be drawn, as in `server=st.sampled_from([old, new])`")
             if isinstance(mutation, Cut) and self._has_open_block:
                 refuse(mutation, "", _OVERLAP_ERROR)
-            if isinstance(mutation, PeerKill | ProcessExit | Restart | DiskCorruption) and not kills_child(mutation):
+            if mutation.is_crash() or mutation.is_reboot:
                 self._manual_faults.protect_shutdowns(mutation, is_in_block=self._has_open_block)
             injection: Injection = call(Inject(table), Injection)
             for field, rule in injection.mistakes:
