@@ -15,7 +15,7 @@ from simharness.simulator.checks.templates import AssertionTemplate, Facts
 from simharness.simulator.scenario.assertions import Assertion
 from simharness.support.units import NS_PER_MS
 from simharness.systems.training.assertions import TrainProgress
-from simharness.systems.training.strategies import SIX_INVARIANTS, training_jobs
+from simharness.systems.training.strategies import HUB, SIX_INVARIANTS, training_jobs
 
 STEP_MS: Final = st.sampled_from((1, 5, 20, 60, 150, 400))
 """The time between the test's actions. Short waits put faults inside an all-reduce; long waits let leases expire."""
@@ -28,15 +28,18 @@ FAULTS: Final[Faults] = sim.faults(
     sim.fault.LatencySpike,
     sim.fault.PeerKill,
     sim.fault.PeerResurrect,
+    sim.fault.Restart,
     sim.fault.PeerPause,
     sim.fault.PeerSlow,
     sim.fault.ClockOffset,
     sim.fault.ClockDrift,
+    leader=lambda _: HUB,
     duration_ms=sim.ints(10, 500),
-    factor_x100=sim.ints(200, 3_000),
+    down_ms=st.sampled_from((100, 10, 10, 300)),
+    factor_x100=st.sampled_from((300, 1_000, 3_000, 10_000)),
     offset_ms=st.sampled_from((100, -100, 400, -400)),
     drift_ppm=st.sampled_from((1_000, -1_000, 50_000, -50_000)),
-    events=None,
+    from_ms=1,  # gives every fault a fixed time, so that the sweep can replay it in another job
 )
 _REQUIRED: Final = tuple([kind for kind in FAULTS.kinds if kind != sim.fault.PeerSlow.kind])
 """`peer_slow` is not required here, since its effect shows only in computing times. The sweep counts it (`computation slowed`)."""
@@ -58,7 +61,7 @@ def _progress_after_faults(facts: Facts) -> Iterator[Assertion]:
 class RingUnderFaults(sim.SimulationMachine):
     """Ring training keeps the six invariants under faults of workers, hub, links and clocks, and commits steps again after them.
 
-    Faults may start at time 0, before any worker has a checkpoint. Exists for the bugs of the ring, which commit, apply or roll
+    Faults may start before any worker has a checkpoint. Exists for the bugs of the ring, which commit, apply or roll
     back steps wrongly under certain fault sequences.
     """
 

@@ -1,23 +1,25 @@
 """Training: the simulator beside one process that does the same arithmetic, and what judging, recording and length cost."""
 
 import sys
+from itertools import islice
 from pathlib import Path
 from statistics import median
 
-import msgspec
-
 from simharness.simulator.checks.evaluation import StreamingEvaluator
 from simharness.simulator.engine.records import EventRecord
+from simharness.simulator.plugins.overrides import without_bugs
 from simharness.simulator.run import Run, simulate
+from simharness.simulator.scenario_files.emit import emit
+from simharness.simulator.scenario_files.loader import loads
 from simharness.support.units import NS_PER_S
 from simharness.systems.training.checkers import hub_connectivity
-from simharness.systems.training.config import POLICIES, STRATEGIES
+from simharness.systems.training.config import STRATEGIES
 from simharness.systems.training.planted_bugs import SWEPT_BUGS
-from simharness.systems.training.schedules import JobSeed, scenario_of
 from simharness.systems.training.sweep import Jobs
 from tests.benchmarks import training_cost
 from tests.benchmarks.measuring import Row, Scale, Spread, child, cpu_seconds_of, ratio, rounds
 from tests.benchmarks.meshes import KINDS, run_dropping, scratch
+from tests.systems.training.sweep_rows import runs_of
 
 _WORKERS = 8
 _NAMES = {"ring": "ring", "ps": "server"}
@@ -116,10 +118,8 @@ def training_sweep(scale: Scale) -> list[Row]:
 def training_steady(scale: Scale) -> list[Row]:
     """What invariant 4 says of honest and of eager rollbacks with `steady` at half its ticks, at its ticks, and at twice."""
     bug = next(bug for bug in SWEPT_BUGS if bug.name == "EAGER_ROLLBACK")
-    seeds = range(scale.of(60, 2))
-    honest = [simulate(scenario_of(JobSeed(seed, "ring", POLICIES[seed % 2]), bug.mix), KINDS) for seed in seeds]
-    wrong = msgspec.structs.replace(bug.mix, table={**bug.mix.table, "bugs": [bug.name], "guards": False})
-    eager = [simulate(scenario_of(JobSeed(seed, "ring", POLICIES[seed % 2]), wrong), KINDS) for seed in seeds]
+    eager = list(islice(runs_of(bug), scale.of(60, 2)))
+    honest = [simulate(loads(emit(run.scenario), KINDS, reconfigure=without_bugs), KINDS) for run in eager]
     usual = hub_connectivity.STEADY_TICKS
     rows = []
     try:

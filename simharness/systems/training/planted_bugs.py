@@ -3,31 +3,24 @@
 A planted bug is a deliberate mistake (see `bugs/`) that shows whether the checkers work. `BUGS` is
 registered with the plugin, and has two kinds of entry:
 
-- Most bugs are searched for in seeded fault schedules, drawn from a `Mix` that suits the bug. If random
-  schedules rarely trigger the bug, a handwritten scenario from `DIRECTED` runs first.
-- Bugs that need a permanent fault or an orderly stop are left to the tests in properties/training/.
+- Most bugs are searched for with the properties `ring_under_faults` and `server_under_faults`, in small
+  jobs that have the bug. Each is searched for without and with the job's internal checks (guards).
+- Bugs that need a permanent fault or an orderly stop are left to the other properties in properties/training/.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.simulator.scenario.faults.network import RelayBuffer
-from simharness.simulator.scenario.faults.peers import PeerKill, PeerResurrect, PeerSlow
-from simharness.simulator.scenario.links import LinkRef
-from simharness.simulator.scenario.mutations import Mutation
-from simharness.simulator.scenario.scenario import Scenario
-from simharness.stateful.seeded_examples import DrawnExample
-from simharness.support.units import NS_PER_MS
+from simharness import fault, ints
+from simharness.simulator.plugins.overrides import Overrides
+from simharness.stateful.machine import SimulationMachine, property_named
 from simharness.sweep.planted_bugs import ABORT, PlantedBug
-from simharness.sweep.scenario_targets import ExampleTarget
-from simharness.sweep.target import Case, SweepTarget
-from simharness.systems.training.assertions import TrainProgress
-from simharness.systems.training.config import POLICIES, STRATEGIES, STRATEGY_OF, Strategy
+from simharness.sweep.scenario_targets import LoadedTest, PropertyTarget
+from simharness.systems.training.config import STRATEGIES, STRATEGY_OF, Strategy
 from simharness.systems.training.kind import require_numpy
-from simharness.systems.training.schedules import JobSeed, Mix, scenario_of
-from simharness.systems.training.strategies import HUB, SIX_INVARIANTS, training_job
+from simharness.systems.training.strategies import training_jobs, with_incidents
 
 _UPDATE: Final = "train_update_matches_reference"
 _REPLICAS: Final = "train_replicas_identical"
@@ -38,56 +31,41 @@ _PROVENANCE: Final = "train_provenance"
 _PROGRESS: Final = "train_progress"
 _ANY_FAILURE: Final = (ABORT, _UPDATE, _REPLICAS, _SAMPLES, _ORDER, _WEIGHTS, _PROVENANCE, _PROGRESS)
 
+_PROPERTY_PREFIXES: Final = {"ring": "ring", "ps": "server"}
 
-class PlantedTrainingBug(PlantedBug, frozen=True, kw_only=True):
-    """A planted bug under one strategy, and the mix of jobs and faults to search in."""
 
-    searched_with: str = "training"
+class _BugOfProperty(PlantedBug, frozen=True, kw_only=True):
+    """A planted bug that a property must find."""
+
     budget: int = 200
+
+    def target(self) -> PropertyTarget:
+        """Return the property's examples, with the bug in their jobs."""
+        require_numpy()
+        target = PropertyTarget(self.searched_with, Overrides.parse((self.name,)), LoadedTest(self._machine()))
+        target.max_shrink_runs = 60  # there are over a hundred searches, and a run takes up to a second
+        return target
+
+    def _machine(self) -> type[SimulationMachine]:
+        return property_named(self.searched_with)
+
+
+class PlantedTrainingBug(_BugOfProperty, frozen=True, kw_only=True):
+    """A planted bug under one strategy, which random faults in jobs of three or four workers must expose."""
+
     strategy: Strategy
-    mix: Mix
     guards: bool = False
     """Whether the job's internal consistency checks are on. If so, an abort or any assertion counts."""
 
-    def target(self) -> ExampleTarget:
-        """Return the jobs of the bug's mix."""
-        require_numpy()
-        return _JobsWithBug(self)
+    def _machine(self) -> type[SimulationMachine]:
+        config = {**_SETTINGS.get(self.name, {}), "guards": self.guards}
+        jobs = training_jobs(strategy=self.strategy, workers=ints(3, 4), config=config)
+        machine = super()._machine()
+        attributes: dict[str, Any] = {"scenarios": with_incidents(jobs) if self.name in _NEED_INCIDENTS else jobs}
+        if self.name in _NEED_LATE_MESSAGES:
+            attributes["faults"] = msgspec.structs.replace(machine.faults, kinds=_LATE_MESSAGE_KINDS)
+        return type("JobsWithBug", (machine,), attributes)
 
-    def scenario(self, seed: int) -> Scenario:
-        """Return the scenario for a seed. Seed 0 is the bug's handwritten scenario, if it has one."""
-        fields = {"bugs": [self.name], "guards": self.guards}
-        if self.name in DIRECTED:
-            if seed == 0:
-                return DIRECTED[self.name](fields)
-            seed -= 1
-        mix = msgspec.structs.replace(self.mix, table={**self.mix.table, **fields})
-        return scenario_of(JobSeed(seed, self.strategy, POLICIES[seed % len(POLICIES)]), mix)
-
-
-class _JobsWithBug(ExampleTarget):
-    """The scenarios in which one bug is searched for."""
-
-    max_shrink_runs = 60  # there are over a hundred searches, and a run takes up to a second
-
-    def __init__(self, bug: PlantedTrainingBug) -> None:
-        super().__init__(bug.title)
-        self._bug = bug
-
-    def draw(self, seed: int, case: Case) -> DrawnExample:
-        del case
-        return DrawnExample(self._bug.scenario(seed))
-
-
-def _mix(*kinds: str, workers: tuple[int, ...] = (3, 4), start_ms: tuple[int, ...] = (100,), **fields: Any) -> Mix:
-    """Return a mix of small, short jobs with these `schedules.KINDS` and `[training]` fields."""
-    table = {"pace_ns": 20 * NS_PER_MS, **fields}
-    return Mix(kinds=kinds, workers=workers, table=table, horizon_ms=1_000, start_ms=start_ms)
-
-
-_WORKER_CRASHES: Final = _mix("kill")
-_HUB_CRASHES: Final = _mix("hub")
-_STRAGGLERS: Final = _mix("slow", "spike", backup_workers=1)
 
 _SWEPT_CATALOGUE: Final = {
     "UNWEIGHTED_MEAN": ([_UPDATE], "the update is the mean of the workers' means, whatever the size of their batches"),
@@ -131,30 +109,20 @@ _SWEPT_CATALOGUE: Final = {
 }
 """For each bug, the assertions of which at least one must fail, and a description."""
 
-_MIXES: Final = {
-    "MICRO_BATCH_MEANS": _mix("kill", micro_batch_size=3),
-    "CACHE_BY_IDS": _mix("hub", "slow"),
-    "STALE_CHUNK": _mix("spike", "kill", "duplicates"),
-    "STALE_PUSH": _STRAGGLERS,
-    "LATE_CARRY": _STRAGGLERS,
-    "OLD_VIEW_PUSH": _mix("spike", "kill"),
-    "NO_INCARNATION_CHECK": _mix("flap", "kill"),
-    "DOUBLE_APPLY": _mix("duplicates", "loss"),
-    "MINORITY_TRAINS": _mix("cut"),
-    "EAGER_ROLLBACK": _mix("kill", "total"),
-    "OLD_CHECKPOINT": _HUB_CRASHES,
-    "DUP_PUSH": _mix("duplicates", "slow"),
-    "REPORT_PLANNED": _STRAGGLERS,
-    "MARK_ALL_CONSUMED": _STRAGGLERS,
-    "CHECKPOINT_NO_MOMENTUM": _HUB_CRASHES,
-    "CHECKPOINT_NO_CURSOR": _HUB_CRASHES,
-    "CURSOR_AHEAD": _HUB_CRASHES,
-    "STATS_MEAN_OF_MEANS": _mix("kill", track_stats=True),
-    "NO_SYNC": _HUB_CRASHES,
-    "STATE0_LOST": _mix("total", start_ms=(0,), checkpoint_every=5, workers=(2, 3)),
-    "LEFT_FOR_GOOD": _mix("leave", workers=(2, 3)),
+_SETTINGS: Final[Mapping[str, Mapping[str, Any]]] = {
+    "MICRO_BATCH_MEANS": {"micro_batch_size": 3},
+    "STATS_MEAN_OF_MEANS": {"track_stats": True},
+    "STATE0_LOST": {"checkpoint_every": 5},
+    "LEFT_FOR_GOOD": {"min_workers": 3},
 }
-"""The jobs and faults to search in, for the bugs that worker crashes alone do not expose."""
+"""The `[training]` fields that a bug needs in order to show."""
+
+_NEED_INCIDENTS: Final = ("STATE0_LOST", "LEFT_FOR_GOOD")
+"""The bugs that the rules and the nemesis alone do not expose."""
+
+_NEED_LATE_MESSAGES: Final = ("STALE_CHUNK", "OLD_VIEW_PUSH")
+"""The bugs that need a message to arrive after a change of members. Among all kinds of faults, that is too rare."""
+_LATE_MESSAGE_KINDS: Final = (fault.PeerKill.kind, fault.PeerResurrect.kind, fault.LatencySpike.kind)
 
 
 def _sweep_searches(name: str) -> Iterator[PlantedTrainingBug]:
@@ -172,7 +140,7 @@ def _sweep_searches(name: str) -> Iterator[PlantedTrainingBug]:
                 variant=f"{strategy}, guards" if guards else strategy,
                 strategy=strategy,
                 found_by=_ANY_FAILURE if guards else tuple(found_by),
-                mix=_MIXES.get(name, _WORKER_CRASHES),
+                searched_with=f"{_PROPERTY_PREFIXES[strategy]}_under_faults",
                 guards=guards,
             )
 
@@ -198,20 +166,9 @@ _PROPERTY_CATALOGUE: Final = {
 }
 
 
-class _BugOfProperty(PlantedBug, frozen=True, kw_only=True):
-    """A planted bug that a property must find."""
-
-    def target(self) -> SweepTarget:
-        require_numpy()
-        target = super().target()
-        assert isinstance(target, ExampleTarget)
-        target.max_shrink_runs = _JobsWithBug.max_shrink_runs
-        return target
-
-
 def _property_searches() -> Iterator[PlantedBug]:
     for name, (properties, breaks) in _PROPERTY_CATALOGUE.items():
-        for strategy, prefix in (("ring", "ring"), ("ps", "server")):
+        for strategy, prefix in _PROPERTY_PREFIXES.items():
             if STRATEGY_OF.get(name, strategy) == strategy:
                 yield _BugOfProperty(
                     name=name,
@@ -219,85 +176,7 @@ def _property_searches() -> Iterator[PlantedBug]:
                     variant=strategy,
                     searched_with=f"{prefix}_{properties.suffix}",
                     found_by=(properties.assertion,),
-                    budget=200,
                 )
 
 
 BUGS: Final[tuple[PlantedBug, ...]] = (*SWEPT_BUGS, *_property_searches())
-
-
-# Handwritten scenarios. They have four workers, and step n starts at n * _PACE_MS.
-
-_PACE_MS: Final = 40
-_SETTLED_MS: Final = 500
-_END_MS: Final = 1_000
-
-
-def _directed_scenario(strategy: str, mutations: Sequence[Mutation], table: Mapping[str, Any]) -> Scenario:
-    job = training_job(
-        {"strategy": strategy, "model": "linear", "pace_ns": _PACE_MS * NS_PER_MS, **table},
-        workers=4,
-        duration_ns=_END_MS * NS_PER_MS,
-    )
-    within_ns = (_END_MS - _SETTLED_MS) * NS_PER_MS
-    return msgspec.structs.replace(
-        job,
-        name="training_directed",
-        mutations=tuple(mutations),
-        assertions=(
-            *SIX_INVARIANTS,
-            TrainProgress(after_ns=_SETTLED_MS * NS_PER_MS, within_ns=within_ns, min_steps=8),
-        ),
-    )
-
-
-def _delay_link(source: str, target: str, *, at_ms: int, floor_ms: int, duration_ms: int) -> RelayBuffer:
-    links = (LinkRef(source=source, target=target),)
-    return RelayBuffer(
-        at_ns=at_ms * NS_PER_MS, links=links, floor_ns=floor_ms * NS_PER_MS, duration_ns=duration_ms * NS_PER_MS
-    )
-
-
-def chunk_tail_lost(table: Mapping[str, Any]) -> Scenario:
-    """Divide five parameters among four workers, so that rounding the chunk size down loses one."""
-    return _directed_scenario("ring", (), {"features": 4, **table})
-
-
-def old_view_push(table: Mapping[str, Any]) -> Scenario:
-    """Delay a gradient across a change of members (a view), while its batch and weights stay valid.
-
-    w1 dies before step 6 opens at 240 ms, so the step waits until w1's lease expires. Meanwhile, messages
-    from w0 to the hub take 62 ms, which is less than a lease. Its push for the old view thus arrives after
-    the view change, but before its push for the new view.
-    """
-    faults: list[Mutation] = [
-        PeerKill(at_ns=215 * NS_PER_MS, peer="w1"),
-        _delay_link("w0", HUB, at_ms=240, floor_ms=62, duration_ms=100),
-        PeerResurrect(at_ns=400 * NS_PER_MS, peer="w1"),
-    ]
-    return _directed_scenario("ps", faults, table)
-
-
-def stale_chunk(table: Mapping[str, Any]) -> Scenario:
-    """Deliver a chunk of the old ring into the same round of the new ring, with a matching size and index.
-
-    w3 dies before step 6, so the ring waits until w3's lease expires. The chunk from w1 to w2 takes 57 ms
-    and arrives after the view change. Its values are then wrong, because `reshard` gives w1 other samples.
-    No other chunk is stale, since w0 is slow and has sent nothing yet. With two parameters, the chunk
-    holds one number whether the ring has four members or three.
-    """
-    faults: list[Mutation] = [
-        PeerKill(at_ns=215 * NS_PER_MS, peer="w3"),
-        PeerSlow(at_ns=235 * NS_PER_MS, peer="w0", factor_x100=1_500, duration_ns=20 * NS_PER_MS),
-        _delay_link("w1", "w2", at_ms=244, floor_ms=57, duration_ms=3),
-        PeerResurrect(at_ns=400 * NS_PER_MS, peer="w3"),
-    ]
-    return _directed_scenario("ring", faults, {"features": 1, "data_policy": "reshard", **table})
-
-
-DIRECTED: Final[Mapping[str, Callable[[Mapping[str, Any]], Scenario]]] = {
-    "CHUNK_TAIL_LOST": chunk_tail_lost,
-    "OLD_VIEW_PUSH": old_view_push,
-    "STALE_CHUNK": stale_chunk,
-}
-"""The handwritten scenarios by bug. Each takes extra `[training]` fields, and passes without its bug."""

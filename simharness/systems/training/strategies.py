@@ -2,18 +2,19 @@
 
 `training_job` builds a plain job, and is shared with the sweeps. `training_jobs`,
 `jobs_with_faulty_minority` and `stopped_jobs` feed the tests in properties/training/. Their argument
-`strategy` is the training strategy, `ring` or `ps` (parameter server).
+`strategy` is the training strategy, `ring` or `ps` (parameter server). `with_incidents` adds the few
+combinations of faults that a property's rules and the nemesis seldom or never reach.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgspec
 from hypothesis import strategies as st
 
 from simharness import NS_PER_MS, NS_PER_S, Scenario, declare_peers, fault, ints
 from simharness.extension import Assertion, Number, value_of
-from simharness.scenario import LinkPolicy, MeshDecl
+from simharness.scenario import LinkPolicy, LinkRef, MeshDecl
 from simharness.strategies import seeds
 from simharness.systems.training.assertions import TRAINING_INVARIANTS
 from simharness.systems.training.config import HUB_KIND, POLICIES, WORKER_KIND, longest_computation_ns, step_timeout_ns
@@ -111,6 +112,75 @@ def training_jobs(
             reorder_prob_ppm=draw(st.sampled_from((0, 200_000))),
         ),
     )
+
+
+# --- incidents that the rules and the nemesis miss --------------------------------------------------------------------
+
+_FLAP_NS: Final = 12 * NS_PER_MS
+"""How long a flapping worker is down, and then up. This is much less than a lease."""
+
+
+class _Incident(NamedTuple):
+    """Each method returns the faults of one kind of incident, from `at_ns` to about `end_ns`."""
+
+    worker: str
+    all_workers: list[str]
+    at_ns: int
+    end_ns: int
+
+    @property
+    def _duration_ns(self) -> int:
+        return self.end_ns - self.at_ns
+
+    @property
+    def _flaps(self) -> range:
+        return range(self.at_ns, self.end_ns, 2 * _FLAP_NS)
+
+    def leave(self) -> list[fault.Mutation]:
+        """Stop the worker with SIGTERM, and replace its process.
+
+        The built-in rule ends this fault with `peer_resurrect`, which does nothing while the worker is still
+        leaving. The worker would then stay down in the quiet phase.
+        """
+        replace = fault.Restart(at_ns=self.end_ns, peers=(self.worker,), down_ns=NS_PER_MS)
+        return [fault.ProcessSignal(at_ns=self.at_ns, peer=self.worker), replace]
+
+    def lose_all_workers(self) -> list[fault.Mutation]:
+        """Restart all workers at once, so that only their checkpoints are left."""
+        return [
+            fault.Restart(at_ns=self.at_ns, peers=(worker,), down_ns=self._duration_ns) for worker in self.all_workers
+        ]
+
+    def flap(self) -> list[fault.Mutation]:
+        """Restart the worker repeatedly behind a slow link. If it reorders, a new process overtakes an old one."""
+        links = (LinkRef(source=self.worker, target=HUB),)
+        delay = fault.LatencySpike(at_ns=self.at_ns, links=links, factor_x100=6_000, duration_ns=self._duration_ns)
+        return [delay, *[fault.Restart(at_ns=at_ns, peers=(self.worker,), down_ns=_FLAP_NS) for at_ns in self._flaps]]
+
+    def lose_timers(self) -> list[fault.Mutation]:
+        """Kill the worker repeatedly but keep its memory, so that it loses the timer of a computation."""
+        faults: list[fault.Mutation] = []
+        for at_ns in self._flaps:
+            faults.append(fault.PeerKill(at_ns=at_ns, peer=self.worker))
+            faults.append(fault.PeerResurrect(at_ns=at_ns + _FLAP_NS, peer=self.worker, preserve_state=True))
+        return faults
+
+
+_INCIDENTS: Final = (_Incident.leave, _Incident.lose_all_workers, _Incident.flap, _Incident.lose_timers)
+
+
+@st.composite
+def with_incidents(draw: st.DrawFn, jobs: st.SearchStrategy[Scenario]) -> Scenario:
+    """Generate jobs that contain two to four incidents, which begin in the first second. Rules may add more faults."""
+    job = draw(jobs)
+    workers = [peer.id for peer in job.peers if peer.id != HUB]
+    faults: list[fault.Mutation] = []
+    for _ in range(draw(ints(2, 4))):
+        at_ns = draw(ints(0, 100) | ints(100, 1_000)) * NS_PER_MS  # often before the first checkpoint
+        incident = _Incident(draw(st.sampled_from(workers)), workers, at_ns, at_ns + draw(ints(10, 500)) * NS_PER_MS)
+        faults += draw(st.sampled_from(_INCIDENTS))(incident)
+    faults.sort(key=lambda mutation: mutation.at_ns)
+    return msgspec.structs.replace(job, mutations=tuple(faults))
 
 
 # --- faults that last -------------------------------------------------------------------------------------------------

@@ -1,8 +1,9 @@
 """The target of `simharness sweep training`, which runs many seeded training jobs under faults.
 
-Each seed gives a job and a fault schedule (see `schedules`). These run once per case, which is a
-combination of training strategy and data policy. Each run is summarised in a row, and the rows' totals
-show whether the sweep reached every situation that `coverage` requires.
+Each seed gives one example of the property `server_under_faults`: a job, and the faults that its rules
+have injected. These are replayed once per case, which is a combination of training strategy and data
+policy. Each run is summarised in a row, and the rows' totals show whether the sweep reached every
+situation that `coverage` requires.
 
 A step discriminates if wrongly weighted gradients would have changed its result detectably. A run
 without such a step says nothing about weighting, so the sweep limits the share of those runs.
@@ -10,37 +11,56 @@ without such a step says nothing about weighting, so the sweep limits the share 
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from functools import cache, lru_cache
 from types import MappingProxyType
-from typing import Any, Final, cast
+from typing import Any, Final
 
 import msgspec
+from hypothesis import strategies as st
 
+from simharness import fault
+from simharness.search import session_options
 from simharness.search.judge_run import ExampleResult
+from simharness.search.options import Options
 from simharness.simulator.engine.records import MutationRecord
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import Run, simulate
-from simharness.simulator.scenario.mutations import kind_of
-from simharness.stateful.seeded_examples import DrawnExample
+from simharness.simulator.scenario.mutations import Mutation, kind_of
+from simharness.simulator.scenario.scenario import Scenario
+from simharness.stateful.machine import property_named
+from simharness.stateful.seeded_examples import DrawnExample, SeededExamples
 from simharness.support.process_state import rare_collections
-from simharness.support.units import NS_PER_S
+from simharness.support.units import NS_PER_MS, NS_PER_S
 from simharness.sweep.scenario_targets import ExampleTarget
 from simharness.sweep.target import Case, SweepRow, Totals
 from simharness.systems.training.assertions import TrainUpdateMatchesReference
 from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.checkers.samples import orphans_in
 from simharness.systems.training.checkers.update import TrainUpdateMatchesReferenceChecker
-from simharness.systems.training.config import POLICIES, STRATEGIES, Policy, Strategy
+from simharness.systems.training.config import POLICIES, STRATEGIES
 from simharness.systems.training.coverage import covered, missing
 from simharness.systems.training.kind import require_numpy
+from simharness.systems.training.kind_config import default_shard_sizes
 from simharness.systems.training.report.first_failure import abort_of, advice_for, describe_abort
 from simharness.systems.training.report.report_schema import MAX_RATIO_PPM
-from simharness.systems.training.schedules import MAX_WORKERS, JobSeed, Mix, scenario_of
+from simharness.systems.training.strategies import training_job, training_jobs, with_incidents
 
 MIN_DISCRIMINATING_PERCENT: Final = 80
 """The share of the runs with several workers that must have a discriminating step."""
 
 MIN_SEEDS: Final = 200
-"""Coverage is required from this many seeds on. One in nine sweeps of 100 seeds missed a rare event."""
+"""Coverage is required from this many seeds on. Smaller sweeps miss rare events by chance."""
+
+_WORKER_COUNT_WEIGHTS: Final = (6, 12, 14, 14, 10, 6, 4, 3, 2, 2, 2, 2)
+"""The relative frequency of jobs with 1, 2, ... workers. Large rings are costly: messages grow as N**2."""
+MAX_WORKERS: Final = len(_WORKER_COUNT_WEIGHTS)
+
+_FAULT_GROUPS: Final[tuple[tuple[type[Mutation], ...], ...]] = (
+    (fault.Partition, fault.Heal, fault.LossBurst),
+    (fault.ClockOffset, fault.ClockDrift, fault.PeerSlow),
+    (fault.PeerKill, fault.PeerResurrect, fault.Restart, fault.LatencySpike, fault.DuplicateBurst),
+)
+"""Every second seed has only the faults of one group. Among all kinds, a plan seldom takes the mild ones."""
 
 _UPDATE_ASSERTION: Final = kind_of(TrainUpdateMatchesReference())
 _OMITTED_FIELDS: Final = (
@@ -58,6 +78,51 @@ _OMITTED_FIELDS: Final = (
 """Fields of events that a trace leaves out."""
 
 
+@st.composite
+def _varied_jobs(draw: st.DrawFn, max_workers: int) -> Scenario:
+    """Generate jobs of a parameter server, with more variety in size, speed and shards than the property has."""
+    weights = enumerate(_WORKER_COUNT_WEIGHTS[:max_workers], start=1)
+    workers = draw(st.sampled_from([count for count, weight in weights for _ in range(weight)]))
+    shard_sizes = default_shard_sizes(workers, None)
+    # One shard in eight is empty, but never all of them.
+    some_empty = [size if draw(st.sampled_from(range(8))) else 0 for size in shard_sizes]
+    config = {
+        "pace_ns": draw(st.sampled_from((15, 25, 25, 40))) * NS_PER_MS,
+        "compute_ns_per_sample": draw(st.sampled_from((200_000, 1_000_000))),
+        "min_workers": draw(st.sampled_from((1, workers // 2 + 1, workers // 2 + 1))),
+        "shard_sizes": some_empty if any(some_empty) else shard_sizes,
+    }
+    job = draw(training_jobs(strategy="ps", workers=workers, config=config))
+    latency_ns = draw(st.sampled_from((300_000, 500_000, 1_000_000)))
+    return msgspec.structs.replace(job, default_link=msgspec.structs.replace(job.default_link, latency_ns=latency_ns))
+
+
+@cache
+def _examples(max_workers: int, group: tuple[type[Mutation], ...]) -> SeededExamples:
+    """Return longer examples of the property, with varied jobs. An empty `group` allows all of its faults."""
+    machine = property_named("server_under_faults")
+    jobs = _varied_jobs(max_workers)
+    kinds = tuple([fault_class.kind for fault_class in group]) or machine.faults.kinds
+    attributes = {
+        "scenarios": jobs | with_incidents(jobs),
+        "faults": msgspec.structs.replace(machine.faults, kinds=kinds),
+        "max_duration_ms": 2_500,
+        "max_steps": 100,
+    }
+    return SeededExamples("training", type("Training", (machine,), attributes))
+
+
+@lru_cache(maxsize=1)
+def _schedule(seed: int, max_workers: int) -> Scenario:
+    """Return the job and faults that all cases of a seed share. Drawing them takes a run.
+
+    That run has no planted bugs, because a bug could abort it, or exist only in a ring.
+    """
+    group = _FAULT_GROUPS[seed // 2 % len(_FAULT_GROUPS)] if seed % 2 else ()
+    with session_options.using(Options()):
+        return _examples(max_workers, group).example(seed).scenario
+
+
 class Jobs(ExampleTarget):
     """Training jobs under faults. The six invariants judge each run, and so does the progress after the last fault."""
 
@@ -68,12 +133,19 @@ class Jobs(ExampleTarget):
     def check(self) -> None:
         """Check that numpy is installed, and that the requested bugs exist under each strategy."""
         require_numpy()
-        super().check()
+        with self._using_overrides():
+            for case in self.cases:
+                training_job({"strategy": case["strategy"]}, workers=2)
 
     def draw(self, seed: int, case: Case) -> DrawnExample:
         """Return the job and the schedule of a seed."""
-        job = JobSeed(seed, cast("Strategy", case["strategy"]), cast("Policy", case["policy"]))
-        return DrawnExample(scenario_of(job, Mix(max_workers=int(self.settings["max_workers"]))))
+        scenario = _schedule(seed, int(self.settings["max_workers"]))
+        table = {**scenario.peers[0].kind_config, "strategy": case["strategy"], "data_policy": case["policy"]}
+        if case["strategy"] == "ring":
+            table["backup_workers"] = 0
+        peers = training_job(table, workers=len(scenario.peers) - 1).peers
+        name = f"training_{seed}_{case['strategy']}_{case['policy']}"
+        return DrawnExample(msgspec.structs.replace(scenario, name=name, peers=peers))
 
     @rare_collections()
     def row(self, seed: int, case: Case, *, twice: bool = False) -> SweepRow:

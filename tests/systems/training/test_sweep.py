@@ -1,6 +1,7 @@
 """The sweep of training: cases by the seed, rows, totals, and the command (training design, 17)."""
 
 from collections import Counter
+from collections.abc import Mapping
 from pathlib import Path
 from sys import float_info
 from typing import Any, Final
@@ -10,6 +11,7 @@ import pytest
 
 from simharness import NS_PER_MS
 from simharness.cli.main import main
+from simharness.search.draws._hypothesis import sampler
 from simharness.search.judge_run import ExampleResult
 from simharness.simulator.engine.records import EventRecord
 from simharness.simulator.plugins.registry import Kinds
@@ -17,8 +19,10 @@ from simharness.simulator.run import simulate
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import load, loads
+from simharness.stateful.seeded_examples import DrawnExample
 from simharness.support.canonical_json import parse
 from simharness.sweep.target import SweepRow, Totals
+from simharness.sweep.task import Task
 from simharness.systems.training import sweep
 from simharness.systems.training.assertions import TrainProgress, TrainUpdateMatchesReference
 from simharness.systems.training.checkers.common import JobRecord
@@ -28,73 +32,75 @@ from simharness.systems.training.coverage import REQUIRED
 from simharness.systems.training.reference.update import Oracle, Worst
 from simharness.systems.training.report.report_schema import MAX_RATIO_PPM, TrainingRow
 from simharness.systems.training.report.step_table import step_of
-from simharness.systems.training.schedules import KINDS as FAULTS
-from simharness.systems.training.schedules import MAX_WORKERS, JobSeed, Mix, scenario_of
 from simharness.systems.training.strategies import training_job
-from simharness.systems.training.sweep import MIN_SEEDS, Jobs, coverage_gaps, with_figures
+from simharness.systems.training.sweep import MAX_WORKERS, MIN_SEEDS, Jobs, coverage_gaps, with_figures
 from tests.cli.support import Terminal
+from tests.systems.training.handwritten_jobs import job_with
 from tests.systems.training.sweep_rows import row_of
 
 KINDS: Final = Kinds()
-SMALL: Final = Mix(max_workers=2)
 JOBS: Final = Jobs("training", chosen={"max_workers": ["2"]})
 SERVER: Final = {"strategy": "ps", "policy": "own"}
 OPTIONS: Final = ("--option=training.strategy=ps", "--option=training.policy=own", "--option=training.max_workers=2")
-CASE: Final = JobSeed(4, "ps", "own")
 
 
-def plain(case: JobSeed) -> dict[str, Any]:
+def plain(scenario: Scenario) -> dict[str, Any]:
     """A case's scenario without what its strategy and policy are."""
-    scenario = scenario_of(case)
     drop = ("strategy", "data_policy", "backup_workers")
     tables = [{name: value for name, value in peer.kind_config.items() if name not in drop} for peer in scenario.peers]
     found: dict[str, Any] = msgspec.to_builtins(msgspec.structs.replace(scenario, name="", peers=()))
     return found | {"tables": tables, "peers": [peer.id for peer in scenario.peers]}
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", [0, *[pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 3, 5)]])
 def test_a_seed_is_one_job_and_one_schedule(seed: int) -> None:
-    """Under both strategies and policies the same network, faults, batches and pace; and the same every time."""
-    cases = [JobSeed(seed, **case) for case in JOBS.cases]
-    assert len(cases) == 4
-    assert len({str(plain(case)) for case in cases}) == 1
-    assert scenario_of(cases[0]) == scenario_of(cases[0])
+    """All cases have the same network, faults, batches and pace. The faults have fixed times, and end before progress is due."""
+    scenarios = [JOBS.example(seed, case).scenario for case in JOBS.cases]
+    tables = [scenario.peers[0].kind_config for scenario in scenarios]
+    assert [{"strategy": table["strategy"], "policy": table["data_policy"]} for table in tables] == JOBS.cases
+    assert len(scenarios) == 4
+    assert len({str(plain(scenario)) for scenario in scenarios}) == 1
+    scenario = scenarios[0]
+    (progress,) = [one for one in scenario.assertions if isinstance(one, TrainProgress)]
+    assert not scenario.triggered
+    assert max(mutation.over_ns() for mutation in scenario.mutations) <= progress.after_ns
+    assert loads(emit(scenario), KINDS) == scenario
 
 
 @pytest.mark.slow
-def test_the_space() -> None:
-    """One to twelve workers, small ones often; every kind of fault; never equal batches; everything over before the quiet phase."""
-    scenarios = [scenario_of(JobSeed(seed, "ring", "own")) for seed in range(150)]
-    counts = [len(scenario.peers) - 1 for scenario in scenarios]
-    assert min(counts) == 1
-    assert max(counts) == MAX_WORKERS
-    assert sum(count <= 5 for count in counts) > 100
-    for scenario in scenarios:
-        table = scenario.peers[0].kind_config
-        assert len(scenario.peers) == 2 or len({*table["batch_size"]}) > 1
-        (progress,) = [one for one in scenario.assertions if isinstance(one, TrainProgress)]
-        ends = [mutation.at_ns + getattr(mutation, "duration_ns", 0) for mutation in scenario.mutations]
-        assert max(ends) <= progress.after_ns
-    assert any(0 in scenario.peers[0].kind_config["shard_sizes"] for scenario in scenarios)
-    kinds = {str(type(mutation).__name__) for scenario in scenarios for mutation in scenario.mutations}
-    assert len(FAULTS) == 15
-    assert {
-        "PeerKill",
-        "ProcessSignal",
-        "PeerPause",
-        "PeerSlow",
-        "ClockDrift",
-        "DuplicateBurst",
-        "LatencySpike",
-        "LossBurst",
-    } <= kinds
-    assert all(loads(emit(scenario), KINDS) == scenario for scenario in scenarios[:20])
+def test_a_bug_does_not_change_the_schedule() -> None:
+    """Not even a bug of the ring, although the schedule is drawn with a parameter server."""
+    ring = {"strategy": "ring", "policy": "own"}
+    task = Task("training", ("RECIPROCAL",), ("training.strategy=ring", "training.max_workers=2"))
+    target = task.load()
+    assert isinstance(target, Jobs)
+    sweep._schedule.cache_clear()
+    with_bug = target.example(4, ring).scenario
+    sweep._schedule.cache_clear()
+    assert with_bug.peers[0].kind_config["bugs"] == ["RECIPROCAL"]
+    assert with_bug.mutations == JOBS.example(4, ring).scenario.mutations
+
+
+def drawn_tables(max_workers: int, count: int) -> list[Mapping[str, Any]]:
+    """The `[training]` tables of some jobs of the sweep."""
+    sample = sampler(sweep._varied_jobs(max_workers))
+    return [job.peers[0].kind_config for seed in range(count) for job in sample(str(seed))]
+
+
+@pytest.mark.slow
+def test_the_jobs() -> None:
+    """One to twelve workers, small jobs often; never equal batches; some empty shards."""
+    tables = drawn_tables(MAX_WORKERS, 150)
+    counts = [len(table["batch_size"]) for table in tables]
+    assert (min(counts), max(counts)) == (1, 12)
+    assert sum(count <= 5 for count in counts) > 90
+    assert all(len({*table["batch_size"]}) == len(table["batch_size"]) for table in tables)
+    assert any(0 in table["shard_sizes"] for table in tables)
 
 
 def test_at_most_so_many_workers() -> None:
-    """A mix may be narrower."""
-    assert max(len(scenario_of(JobSeed(seed, "ring", "own"), SMALL).peers) for seed in range(30)) == 3
-    assert {len(scenario_of(JobSeed(seed, "ps", "own"), Mix(workers=(7,))).peers) for seed in range(5)} == {8}
+    """The option `max_workers` limits the jobs."""
+    assert {len(table["batch_size"]) for table in drawn_tables(2, 20)} == {1, 2}
 
 
 @pytest.mark.slow
@@ -120,8 +126,8 @@ def test_the_emitted_file_is_the_run(tmp_path: Path, capsys: pytest.CaptureFixtu
     row = JOBS.row(4, SERVER)
     assert row["replay"] == f"simharness {' '.join(named)} --trace"
     assert out.count("TrainCommit") >= row["steps"]
-    assert "peer_" in out or "clock_" in out or "burst" in out or "spike" in out
     played = simulate(load(file, KINDS).scenario, KINDS)
+    assert f" {played.scenario.mutations[0].kind} " in out
     assert played.digest == row["digest"]
 
 
@@ -204,6 +210,7 @@ def test_coverage_is_required_of_enough_seeds(
 def test_an_emitted_case_is_written_over(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
     """The same command may run again."""
     monkeypatch.setattr(Jobs, "row", lambda _, seed, case, **__: faked(case["strategy"], seed=seed, case=case))
+    monkeypatch.setattr(Jobs, "draw", lambda *_: DrawnExample(job_with("ps")))
     for _ in range(2):
         assert simharness("sweep", "training", "--seed", "4", *OPTIONS, "--emit", "new/case.toml").code == 0
     assert Path("new/case.toml").read_text("utf-8").startswith("# Seed 4 of training, ps, own.\n")
@@ -220,9 +227,9 @@ def test_a_bug_is_switched_on(simharness: Terminal) -> None:
 @pytest.mark.slow
 def test_a_gross_bug_is_a_row(simharness: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
     """A wrong weighting is off by more millionths than 64 bits hold. The row has the maximum, and the sweep resumes from it."""
-    wrong = Mix(workers=(2,), horizon_ms=1_000, table={"bugs": ["UNWEIGHTED_MEAN"], "guards": False})
-    monkeypatch.setattr(sweep, "Mix", lambda **_: wrong)
-    ratios = [step.worst.ratio_ppm for step in update_steps(scenario_of(JobSeed(3, "ps", "own"), wrong))]
+    wrong = job_with("ps", workers=2, batch_size=[2, 5], bugs=["UNWEIGHTED_MEAN"], guards=False)
+    monkeypatch.setattr(Jobs, "draw", lambda *_: DrawnExample(wrong))
+    ratios = [step.worst.ratio_ppm for step in update_steps(wrong)]
     assert max(ratios) > 2**64
     words = ["sweep", "training", "--seed", "3", *OPTIONS, "--out", "rows"]
     assert simharness(*words).out.startswith("violation")
@@ -244,7 +251,7 @@ def update_steps(scenario: Scenario) -> tuple[JudgedStep, ...]:
 
 def test_a_tolerance_below_the_normal_range_makes_a_ratio_all_the_same() -> None:
     """Where the right step is no step, a wrong one is more tolerances off than a float holds: the report shows the largest."""
-    (first, *_) = update_steps(scenario_of(CASE, SMALL))
+    (first, *_) = update_steps(job_with("ps", workers=2))
     far = first._replace(worst=Worst("weights", 0, 2**1100, 1))
     assert step_of(far, 0.0).ratio == float_info.max
     assert step_of(first, 0.0).ratio == first.worst.ratio_ppm / 1_000_000
@@ -257,7 +264,7 @@ INFINITE, NO_NUMBER, WHOLE = "000000000000f07f", "000000000000f87f", "0000000000
 @pytest.mark.parametrize("vector", [INFINITE, NO_NUMBER, "", "00", WHOLE * 99], ids=lambda text: text[-16:])
 def test_vectors_that_are_no_state_are_a_row(vector: str) -> None:
     """Infinite, no numbers, too few or too many: invariant 1 says so."""
-    played = simulate(scenario_of(CASE, SMALL), KINDS)
+    played = simulate(job_with("ps", workers=2), KINDS)
     for record in played.ordered.events:
         if isinstance(record, EventRecord) and record.event["kind"] == "TrainApply":
             count = len(record.event["weights"]) // 16 if vector in (INFINITE, NO_NUMBER) else 1

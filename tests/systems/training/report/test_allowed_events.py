@@ -14,8 +14,8 @@ from simharness.systems.training.checkers.job_facts import job_of
 from simharness.systems.training.coverage import covered
 from simharness.systems.training.reference.ieee import decode
 from simharness.systems.training.report.first_failure import INVARIANTS
-from simharness.systems.training.schedules import JobSeed, Mix, scenario_of
 from tests.scenario_library.library import finished, records, verdicts
+from tests.systems.training.handwritten_jobs import job_with, outage
 from tests.systems.training.sweep_rows import row_of
 
 ULPS: Final = 1 << 12
@@ -122,9 +122,8 @@ def test_8_a_dead_branch_is_held_for_a_while(end: str) -> None:
 def test_9_orphans_and_other_owners(end: str) -> None:
     """Entry 9: the samples of an absent owner wait for it, and are orphans if the epoch ends first; shared ones change hands."""
     assert row_of(run_of(f"one_death{end}"))["counters"]["orphan"] > 0
-    shared = simulate(
-        scenario_of(JobSeed(1, "ps" if end else "ring", "reshard"), Mix(kinds=("kill",), workers=(3,))), Kinds()
-    )
+    strategy = "ps" if end else "ring"
+    shared = simulate(job_with(strategy, outage("w1", 100, 400), data_policy="reshard"), Kinds())
     row = row_of(shared)
     assert row["outcome"] == "Pass"
     assert "orphan" not in row["counters"]
@@ -173,9 +172,8 @@ def test_13_a_cut_that_only_a_ring_feels() -> None:
 def test_14_nothing_to_contribute() -> None:
     """Entry 14: a member without samples, a view of one member, chunks without a number."""
     assert counts("clean_own")["empty contribution"] > 0
-    table = {"model": "linear", "features": 1, "min_workers": 1}
-    mix = Mix(kinds=("total",), workers=(3,), horizon_ms=800, table=table)
-    row = row_of(simulate(scenario_of(JobSeed(6, "ring", "own"), mix), Kinds()))
+    outages = [*outage("w1", 100, 350), *outage("w2", 100, 350)]
+    row = row_of(simulate(job_with("ring", outages, features=1, min_workers=1), Kinds()))
     assert row["outcome"] == "Pass"
     assert row["counters"]["view of one member"] > 0
     assert row["counters"]["P < N"] > 0

@@ -6,6 +6,7 @@ from typing import Any, Final
 import msgspec
 import pytest
 
+from simharness import NS_PER_MS
 from simharness.cli.main import main
 from simharness.simulator.bundle.digest import event_lines
 from simharness.simulator.checks.evaluation import Evaluation
@@ -14,9 +15,9 @@ from simharness.simulator.run import Run, simulate
 from simharness.simulator.scenario.assertions import Verdict
 from simharness.simulator.scenario.faults.peers import ClockOffset
 from simharness.simulator.scenario.scenario import Scenario
+from simharness.stateful.seeded_examples import DrawnExample
 from simharness.support.canonical_json import parse
 from simharness.support.errors import EngineAbort
-from simharness.systems.training import sweep
 from simharness.systems.training.events import TrainView
 from simharness.systems.training.parameter_server import ServerHub
 from simharness.systems.training.planted_bugs import SWEPT_BUGS, PlantedTrainingBug
@@ -29,14 +30,14 @@ from simharness.systems.training.report.first_failure import (
 )
 from simharness.systems.training.report.report_schema import RunAbort
 from simharness.systems.training.report.runner import run_file
-from simharness.systems.training.schedules import JobSeed, Mix, scenario_of
+from simharness.systems.training.strategies import LINK
 from simharness.systems.training.sweep import Jobs, timeline
 from tests.documents import ROOT
+from tests.systems.training.handwritten_jobs import job_with, outage
 from tests.systems.training.report.reports import KINDS, file
-from tests.systems.training.sweep_rows import row_of
+from tests.systems.training.sweep_rows import row_of, runs_of
 
 SAID: Final = "aborted at 0.180920 s virtual, at w0: training-guard-hole, the ring of step 7 ended with 64 of 72 bytes"
-CASE: Final = JobSeed(2, "ring", "own")
 NAMED = ["--seed", "2", "--option=training.strategy=ring", "--option=training.policy=own"]
 
 
@@ -61,8 +62,7 @@ def turned(played: Run) -> dict[int, tuple[int, int | None]]:
 
 def failing(bug: PlantedTrainingBug) -> tuple[Run, tuple[Verdict, ...]]:
     """Return the first run of a search in which anything fails, and its verdicts."""
-    for scenario in map(bug.scenario, range(bug.budget)):
-        played = simulate(scenario, KINDS)
+    for played in runs_of(bug):
         verdicts = played.verdicts
         if any(verdict.outcome == "Fail" for verdict in verdicts):
             return played, verdicts
@@ -132,8 +132,12 @@ def test_a_part_of_an_earlier_step_breaks_the_later_one(monkeypatch: pytest.Monk
 
 def guarded(*, guards: bool = True) -> Scenario:
     """A job whose chunks lose their tail: the guard of production stops it when it sees so."""
-    mix = Mix(kinds=("kill",), workers=(3,), table={"bugs": ["CHUNK_TAIL_LOST"], "guards": guards})
-    return scenario_of(CASE, mix)
+    model = {"model": "mlp", "features": 2, "hidden": 2}
+    shares = {"shard_sizes": [9, 15, 0], "batch_size": [1, 4, 3]}
+    times = {"pace_ns": 15 * NS_PER_MS, "compute_ns_per_sample": 200_000}
+    table: dict[str, Any] = {**model, **shares, **times, "bugs": ["CHUNK_TAIL_LOST"], "guards": guards}
+    job = job_with("ring", outage("w1", 100, 233), **table)
+    return msgspec.structs.replace(job, seed=2, default_link=msgspec.structs.replace(LINK, latency_ns=300_000))
 
 
 @pytest.mark.slow
@@ -212,7 +216,7 @@ def test_the_command_goes_where_the_sweep_sends_you(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The sweep names the abort in words and how to go on; its `--trace` line shows the run; its file is judged without guards."""
-    monkeypatch.setattr(sweep, "scenario_of", lambda *_: guarded())
+    monkeypatch.setattr(Jobs, "draw", lambda *_: DrawnExample(guarded()))
     monkeypatch.chdir(tmp_path)
     case = tmp_path / "case.toml"
     assert main(["sweep", "training", *NAMED, "--trace", "--emit", str(case)]) == 4
@@ -248,7 +252,7 @@ def test_a_record_that_no_bundle_takes_is_an_abort(monkeypatch: pytest.MonkeyPat
         return plain(self) | {"load": 0.5}
 
     monkeypatch.setattr(TrainView, "record", marred)
-    row = Jobs("training").row(CASE.seed, {"strategy": CASE.strategy, "policy": CASE.policy})
+    row = Jobs("training").row(2, {"strategy": "ring", "policy": "own"})
     assert (row["outcome"], row["failed"][0]) == ("Abort", "unwritable-event")
     assert row["notes"][0].endswith("unwritable-event, load: float 0.5 is not JSON without floats")
     assert row["steps"] == 0
