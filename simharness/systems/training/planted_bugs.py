@@ -20,7 +20,7 @@ from simharness.sweep.planted_bugs import ABORT, PlantedBug
 from simharness.sweep.scenario_targets import LoadedTest, PropertyTarget
 from simharness.systems.training.config import STRATEGIES, STRATEGY_OF, Strategy
 from simharness.systems.training.kind import require_numpy
-from simharness.systems.training.strategies import training_jobs, with_incidents
+from simharness.systems.training.strategies import Incident, training_jobs, with_incidents
 
 _UPDATE: Final = "train_update_matches_reference"
 _REPLICAS: Final = "train_replicas_identical"
@@ -60,8 +60,10 @@ class PlantedTrainingBug(_BugOfProperty, frozen=True, kw_only=True):
     def _machine(self) -> type[SimulationMachine]:
         config = {**_SETTINGS.get(self.name, {}), "guards": self.guards}
         jobs = training_jobs(strategy=self.strategy, workers=ints(3, 4), config=config)
+        if self.name in _INCIDENTS:
+            jobs = with_incidents(jobs, only=_INCIDENTS[self.name])
         machine = super()._machine()
-        attributes: dict[str, Any] = {"scenarios": with_incidents(jobs) if self.name in _NEED_INCIDENTS else jobs}
+        attributes: dict[str, Any] = {"scenarios": jobs}
         if self.name in _NEED_LATE_MESSAGES:
             attributes["faults"] = msgspec.structs.replace(machine.faults, kinds=_LATE_MESSAGE_KINDS)
         return type("JobsWithBug", (machine,), attributes)
@@ -112,16 +114,17 @@ _SWEPT_CATALOGUE: Final = {
 _SETTINGS: Final[Mapping[str, Mapping[str, Any]]] = {
     "MICRO_BATCH_MEANS": {"micro_batch_size": 3},
     "STATS_MEAN_OF_MEANS": {"track_stats": True},
+    "LATE_CARRY": {"backup_workers": 1},
     "STATE0_LOST": {"checkpoint_every": 5},
     "LEFT_FOR_GOOD": {"min_workers": 3},
 }
 """The `[training]` fields that a bug needs in order to show."""
 
-_NEED_INCIDENTS: Final = ("STATE0_LOST", "LEFT_FOR_GOOD")
-"""The bugs that the rules and the nemesis alone do not expose."""
+_INCIDENTS: Final = {"STATE0_LOST": Incident.lose_all_workers, "LEFT_FOR_GOOD": Incident.leave}
+"""The incidents for the bugs that the rules and the nemesis alone do not expose."""
 
-_NEED_LATE_MESSAGES: Final = ("STALE_CHUNK", "OLD_VIEW_PUSH")
-"""The bugs that need a message to arrive after a change of members. Among all kinds of faults, that is too rare."""
+_NEED_LATE_MESSAGES: Final = ("STALE_CHUNK", "OLD_VIEW_PUSH", "LATE_CARRY")
+"""The bugs that need a message to arrive just after its step or view. Among all kinds of faults, that is too rare."""
 _LATE_MESSAGE_KINDS: Final = (fault.PeerKill.kind, fault.PeerResurrect.kind, fault.LatencySpike.kind)
 
 

@@ -101,7 +101,7 @@ def training_jobs(
         table.update(draw(st.sampled_from(MODELS)))
     table.update(overrides)
     if strategy == "ps" and count > 1:
-        table["backup_workers"] = draw(st.sampled_from((0, 1)))
+        table.setdefault("backup_workers", draw(st.sampled_from((0, 1))))
     return training_job(
         table,
         workers=count,
@@ -120,7 +120,7 @@ _FLAP_NS: Final = 12 * NS_PER_MS
 """How long a flapping worker is down, and then up. This is much less than a lease."""
 
 
-class _Incident(NamedTuple):
+class Incident(NamedTuple):
     """Each method returns the faults of one kind of incident, from `at_ns` to about `end_ns`."""
 
     worker: str
@@ -166,19 +166,24 @@ class _Incident(NamedTuple):
         return faults
 
 
-_INCIDENTS: Final = (_Incident.leave, _Incident.lose_all_workers, _Incident.flap, _Incident.lose_timers)
+_INCIDENTS: Final = (Incident.leave, Incident.lose_all_workers, Incident.flap, Incident.lose_timers)
 
 
 @st.composite
-def with_incidents(draw: st.DrawFn, jobs: st.SearchStrategy[Scenario]) -> Scenario:
-    """Generate jobs that contain two to four incidents, which begin in the first second. Rules may add more faults."""
+def with_incidents(
+    draw: st.DrawFn,
+    jobs: st.SearchStrategy[Scenario],
+    only: Callable[[Incident], list[fault.Mutation]] | None = None,
+) -> Scenario:
+    """Generate jobs that contain two to four incidents, or the `only` one. Incidents begin in the first second."""
     job = draw(jobs)
     workers = [peer.id for peer in job.peers if peer.id != HUB]
     faults: list[fault.Mutation] = []
-    for _ in range(draw(ints(2, 4))):
+    for _ in range(1 if only else draw(ints(2, 4))):
         at_ns = draw(ints(0, 100) | ints(100, 1_000)) * NS_PER_MS  # often before the first checkpoint
-        incident = _Incident(draw(st.sampled_from(workers)), workers, at_ns, at_ns + draw(ints(10, 500)) * NS_PER_MS)
-        faults += draw(st.sampled_from(_INCIDENTS))(incident)
+        incident = Incident(draw(st.sampled_from(workers)), workers, at_ns, at_ns + draw(ints(10, 500)) * NS_PER_MS)
+        faults_of = only or draw(st.sampled_from(_INCIDENTS))
+        faults += faults_of(incident)
     faults.sort(key=lambda mutation: mutation.at_ns)
     return msgspec.structs.replace(job, mutations=tuple(faults))
 
