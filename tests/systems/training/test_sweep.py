@@ -202,6 +202,7 @@ def test_coverage_is_required_of_enough_seeds(
     monkeypatch.setattr(
         Jobs, "row", lambda _, seed, case, **__: faked(case["strategy"], seed=seed, case=case, **fields)
     )
+    monkeypatch.setattr(Jobs, "draw", lambda *_: DrawnExample(job_with("ps")))
     said = simharness("sweep", "training", "--seeds", f"0..{seeds}", "--jobs", "1")
     assert (said.code, said.out.split()[0]) == (code, headline)
     assert ("uncovered    0 of 800 runs with several" in said.out) == (code == 3 and seeds == MIN_SEEDS)
