@@ -119,8 +119,15 @@ def test_pytest_rewrites_only_the_entry_point_of_the_plugin(installed, tmp_path,
     """Without a cache, each rewritten module is compiled in each session."""
     first_line = "from simharness import SimulationMachine" * uses_simharness
     tmp_path.joinpath("test_it.py").write_text(_REWRITTEN.format(first_line=first_line))
-    _, lines = run([installed], tmp_path)
-    (rewritten,) = (set(line.split()[1:]) for line in lines if line.startswith("rewritten:"))
+
+    def rewritten_with(*options):
+        _, lines = run([installed], tmp_path, *options)
+        (names,) = (set(line.split()[1:]) for line in lines if line.startswith("rewritten:"))
+        return names
+
+    rewritten = rewritten_with()
     assert {name for name in rewritten if name.startswith("simharness")} == OUR_MODULES
     assert "test_it" in rewritten
-    assert ("hypothesis.stateful" in rewritten) != uses_simharness
+    # Newer versions of Hypothesis exempt themselves.
+    is_expected = not uses_simharness and "hypothesis.stateful" in rewritten_with("-p", "no:simharness")
+    assert ("hypothesis.stateful" in rewritten) == is_expected

@@ -15,7 +15,8 @@ import msgspec
 
 from simharness import fault, ints
 from simharness.simulator.plugins.overrides import Overrides
-from simharness.stateful.machine import SimulationMachine, property_named
+from simharness.stateful.machine import SimulationMachine
+from simharness.stateful.seeded_examples import property_named
 from simharness.sweep.planted_bugs import ABORT, PlantedBug
 from simharness.sweep.scenario_targets import LoadedTest, PropertyTarget
 from simharness.systems.training.config import STRATEGIES, STRATEGY_OF, Strategy

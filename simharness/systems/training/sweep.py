@@ -27,8 +27,7 @@ from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import Run, simulate
 from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario
-from simharness.stateful.machine import property_named
-from simharness.stateful.seeded_examples import DrawnExample, SeededExamples
+from simharness.stateful.seeded_examples import DrawnExample, SeededExamples, property_named
 from simharness.support.process_state import rare_collections
 from simharness.support.units import NS_PER_MS, NS_PER_S
 from simharness.sweep.scenario_targets import ExampleTarget
