@@ -12,7 +12,7 @@ from simharness.processes.tracer.threads import Thread
 from simharness.processes.tracer.virtual_files import link_of
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
+    from simharness.processes.tracer.machine import Machine
 
 
 @dataclass
@@ -27,7 +27,7 @@ class CapturedPipe:
 class CapturedOutput:
     """The pipes of the running commands. The server announces each one, and releases it before closing it."""
 
-    def __init__(self, machine: "ExecutableMachine") -> None:
+    def __init__(self, machine: "Machine") -> None:
         self._machine = machine
         self._pipes: dict[int, CapturedPipe] = {}
         """By the server's descriptor, which survives a snapshot. The pipe's link does not."""

@@ -30,7 +30,7 @@ from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED
 from simharness.support.units import NS_PER_S
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
+    from simharness.processes.tracer.machine import Machine
 
 _CRASH_SIGNALS: Final = (
     signal.SIGSEGV,
@@ -70,7 +70,7 @@ class CommandOutcome:
     marked "Request", through `python_guests.py`, before it exits.
     """
 
-    def __init__(self, machine: "ExecutableMachine") -> None:
+    def __init__(self, machine: "Machine") -> None:
         self._machine = machine
         self.main: Process | None = None
         """The first process, while it is alive."""

@@ -14,7 +14,7 @@ from simharness.processes.tracer.shared.protocol import Boot
 from simharness.processes.tracer.threads import Process
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
+    from simharness.processes.tracer.machine import Machine
 
 _SHELL_SIGNAL_OFFSET: Final = 128
 
@@ -25,7 +25,7 @@ class DebugCommands:
     start: Boot
     """The request for the latest command."""
 
-    def __init__(self, machine: "ExecutableMachine") -> None:
+    def __init__(self, machine: "Machine") -> None:
         self._machine = machine
         self._main: Process | None = None
         self._progress: CommandProgress | None = None

@@ -44,7 +44,7 @@ from simharness.processes.shared.sdk_output import SDK_DEVICE
 from simharness.processes.tracer import system_files
 from simharness.processes.tracer.abi.fcntl import AT_FDCWD
 from simharness.processes.tracer.abi.native import ARCHITECTURE, NUMBER
-from simharness.processes.tracer.calls.action import DONE, RUN, RUN_FREE, CallAction
+from simharness.processes.tracer.call_results import DONE, RUN, RUN_FREE, CallAction
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError
 from simharness.processes.tracer.output import SDK_STREAM
 from simharness.processes.tracer.shared import site_hook, sqlite_use
@@ -56,7 +56,7 @@ from simharness.processes.tracer.threads import Thread, Wait, Waiting
 from simharness.processes.tracer.virtual_files import link_of
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
+    from simharness.processes.tracer.machine import Machine
 
 CHANGING_CALLS: Final = calls_by_number(ARCHITECTURE)
 _ALIASES: Final = {
@@ -113,7 +113,7 @@ class FileSystem:
         directory: The real directory of the tracer, which has all private files.
     """
 
-    def __init__(self, machine: "ExecutableMachine", directory: str) -> None:
+    def __init__(self, machine: "Machine", directory: str) -> None:
         self._machine = machine
         self._disk = machine.disk
         self._private_prefixes = (f"{directory}/", "/memfd:")

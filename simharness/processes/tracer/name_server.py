@@ -15,7 +15,7 @@ from simharness.processes.net.socket_files import DatagramSocket
 from simharness.processes.net.stream import Endpoint
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
+    from simharness.processes.tracer.machine import Machine
 
 ADDRESS: Final = Endpoint("127.0.0.53", 53)
 _HEADER: Final = struct.Struct(">6H")
@@ -70,7 +70,7 @@ def _encode_reply(question: _Question, code: int, records: list[bytes]) -> bytes
 class NameServer:
     """Answers the queries that guests send to `ADDRESS`."""
 
-    def __init__(self, machine: "ExecutableMachine") -> None:
+    def __init__(self, machine: "Machine") -> None:
         self._machine = machine
 
     def answer(self, client: DatagramSocket, query: bytes, target: Endpoint) -> bool:

@@ -15,13 +15,13 @@ from simharness.processes.shared.process_protocol import OriginMark, RawOrigin
 from simharness.processes.tracer.threads import Thread
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
+    from simharness.processes.tracer.machine import Machine
 
 
 class OriginMarks:
     """The marks of one machine that have not been reported yet."""
 
-    def __init__(self, machine: "ExecutableMachine") -> None:
+    def __init__(self, machine: "Machine") -> None:
         self._machine = machine
         self._marks: list[OriginMark] = []
 

@@ -7,12 +7,12 @@ from pathlib import Path
 from simharness.processes.disk.disk_calls import PROJECT_CHANGES
 from simharness.processes.shared.log_files import log_ends
 from simharness.processes.shared.process_protocol import WALL_START_NS
-from simharness.processes.tracer.machine import ExecutableMachine
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.shared.peer_disk import VOLATILE, walk
 from simharness.processes.tracer.shared.protocol import DiskEntry, LogFile
 
 
-def entries_of(machine: ExecutableMachine) -> Iterator[DiskEntry]:
+def entries_of(machine: Machine) -> Iterator[DiskEntry]:
     """Yield the contents of the disk, of `/tmp` and the like, and of the volumes. Parents come first."""
     disk = machine.disk
     roots = [str(disk.files), *[f"{disk.volatile}{path}" for path in VOLATILE], *disk.volume_paths]
@@ -23,7 +23,7 @@ def entries_of(machine: ExecutableMachine) -> Iterator[DiskEntry]:
                 yield DiskEntry(path, os.fsencode(real), machine.files.disk_of(real).modified_ns(real))
 
 
-def log_files_of(machine: ExecutableMachine) -> tuple[LogFile, ...]:
+def log_files_of(machine: Machine) -> tuple[LogFile, ...]:
     """Return the ends of the latest logs of this run. On a volume, a log must have the peer's name in its path."""
     files = []
     for entry in sorted(entries_of(machine), key=lambda entry: -entry.modified_ns):

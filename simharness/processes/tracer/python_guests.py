@@ -22,8 +22,8 @@ from simharness.processes.shared.coverage_arc import Arc
 from simharness.processes.shared.debugger_protocol import DebuggerAction, DebuggerAnswer, DebuggerRequest
 from simharness.processes.shared.process_protocol import RawOrigin, Statement
 from simharness.processes.tracer import warm_exec
+from simharness.processes.tracer.call_results import DONE_FREE
 from simharness.processes.tracer.calls import signals
-from simharness.processes.tracer.calls.action import DONE_FREE
 from simharness.processes.tracer.calls.handler import HandlerResult, handles
 from simharness.processes.tracer.python_imports import TemplateImports
 from simharness.processes.tracer.python_inspections import Inspections
@@ -33,7 +33,7 @@ from simharness.processes.tracer.shared.guest_script import CALL_GUEST
 from simharness.processes.tracer.threads import Process, Thread, TimeStop
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine, Shared
+    from simharness.processes.tracer.machine import Machine, Shared
 
 _FREE_REQUESTS: Final = (
     "visit",
@@ -59,7 +59,7 @@ class PythonGuests:
     `stack_reader`. This class answers the simple requests itself.
     """
 
-    def __init__(self, machine: "ExecutableMachine", shared: "Shared") -> None:
+    def __init__(self, machine: "Machine", shared: "Shared") -> None:
         self._machine = machine
         self._shared = shared
         self._debugger_answer = DebuggerAnswer()

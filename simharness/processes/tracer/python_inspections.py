@@ -24,7 +24,7 @@ from simharness.processes.tracer.shared.guest_script import ThreadState
 from simharness.processes.tracer.threads import Process, Thread, Wait, signal_bit
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
+    from simharness.processes.tracer.machine import Machine
 
 _ANSWER_TIMEOUT_NS: Final = 20 * GIL_WAIT_NS
 _ANSWER_STEP_NS: Final = 100_000
@@ -44,7 +44,7 @@ class _PendingInspection:
 class Inspections:
     """The inspections of one machine. Processes call the methods marked "Request" through `python_guests.py`."""
 
-    def __init__(self, machine: "ExecutableMachine") -> None:
+    def __init__(self, machine: "Machine") -> None:
         self._machine = machine
         self._pending: dict[Process, _PendingInspection] = {}
         self._waiting_places: dict[Process, list[str]] = {}

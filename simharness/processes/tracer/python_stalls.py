@@ -24,7 +24,7 @@ from simharness.processes.tracer.threads import Thread
 
 if TYPE_CHECKING:
     from simharness.processes.shared.stall_faults import StallHit
-    from simharness.processes.tracer.machine import ExecutableMachine
+    from simharness.processes.tracer.machine import Machine
 
 
 class _StallPoint(NamedTuple):
@@ -38,7 +38,7 @@ class _StallPoint(NamedTuple):
 class LineStalls:
     """The stall points of one machine. Processes call the methods marked "Request" through `python_guests.py`."""
 
-    def __init__(self, machine: "ExecutableMachine") -> None:
+    def __init__(self, machine: "Machine") -> None:
         self._machine = machine
         self._pending_stalls: dict[Thread, StallHit] = {}
         """The stall that `visit` has chosen for a thread, until the thread calls `stall`."""

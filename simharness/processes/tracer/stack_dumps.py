@@ -17,7 +17,7 @@ from simharness.processes.tracer.symbols import has_section
 from simharness.processes.tracer.threads import Process, signal_bit
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
+    from simharness.processes.tracer.machine import Machine
 
 _Runtime = Literal["go", "jvm", "python"]
 _SIGNALS: Final[dict[_Runtime, int]] = {
@@ -34,7 +34,7 @@ def describe_waits(process: Process) -> list[str]:
     return [f"{process.name} in {'a spin' if thread.spin else thread.call_name}" for thread in process.threads]
 
 
-def dump_stacks(machine: "ExecutableMachine") -> tuple[StackDump, ...]:
+def dump_stacks(machine: "Machine") -> tuple[StackDump, ...]:
     """Return a dump for each process of the peer's command. One that gives no stacks has its system calls instead."""
     processes = machine.outcome.processes()
     waits = {process: "".join(f"{line}\n" for line in describe_waits(process)) for process in processes}
@@ -72,7 +72,7 @@ def _runtime_of(process: Process) -> _Runtime | None:
     return runtime
 
 
-def _run_until_written(machine: "ExecutableMachine", processes: list[Process]) -> None:
+def _run_until_written(machine: "Machine", processes: list[Process]) -> None:
     """Run the machine alone, until each dump has begun and has stopped growing."""
     start_ns = machine.scheduler.now_ns
     sizes: list[int] = []

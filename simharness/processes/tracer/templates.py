@@ -8,7 +8,7 @@ import os
 
 from simharness.processes.tracer.abi.fcntl import F_SETFD
 from simharness.processes.tracer.calls.processes import fork_template
-from simharness.processes.tracer.machine import ExecutableMachine
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.ptrace import ThreadEndedError
 from simharness.processes.tracer.shared.protocol import Template
 from simharness.processes.tracer.snapshots.guest_calls import call_in
@@ -54,7 +54,7 @@ class ReadyTemplate:
             return False
         return True
 
-    def copy_into(self, machine: ExecutableMachine) -> Process:
+    def copy_into(self, machine: Machine) -> Process:
         """Fork the first process of `machine`. Every fork starts with identical memory."""
         process = self._fork(machine).process
         # The inherited ids belong to the template's machine.
@@ -84,7 +84,7 @@ class ReadyTemplate:
         thread.registers[:] = registers_after_fork
         thread.store_registers()
 
-    def _fork(self, machine: ExecutableMachine, replaced: Thread | None = None) -> Thread:
+    def _fork(self, machine: Machine, replaced: Thread | None = None) -> Thread:
         self._thread.rewind(self._registers_at_fork)
         os.sched_setaffinity(self._thread.tid, os.sched_getaffinity(0))
         child = fork_template(self._thread, machine, replaced)

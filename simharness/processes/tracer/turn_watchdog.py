@@ -14,7 +14,7 @@ from typing import Any
 
 from simharness.processes.shared.process_protocol import Channel
 from simharness.processes.shared.stack_dump import location_in
-from simharness.processes.tracer.machine import ExecutableMachine
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.ptrace import system_call
 from simharness.processes.tracer.spins import LOOKS_PER_SECOND, SpinWatch
 from simharness.processes.tracer.symbols import describe_address
@@ -30,7 +30,7 @@ class TurnWatchdog:
 
     def __init__(self, spin_watch: SpinWatch) -> None:
         self._spin_watch = spin_watch
-        self._running_machine: ExecutableMachine | None = None
+        self._running_machine: Machine | None = None
         """The machine whose turn `_watch_turn` is timing."""
         self._seconds_in_turn = 0
         self._ticks = 0
@@ -41,7 +41,7 @@ class TurnWatchdog:
         self.is_stuck_in_spin = False
         """Whether that thread was proved to be in an endless loop, instead of running out of time."""
 
-    def begin_turn(self, machine: ExecutableMachine) -> None:
+    def begin_turn(self, machine: Machine) -> None:
         """Start timing a turn of this machine."""
         self._running_machine = machine
         self._seconds_in_turn = 0
@@ -50,7 +50,7 @@ class TurnWatchdog:
         """Stop timing."""
         self._running_machine = None
 
-    def note_stuck(self, machine: ExecutableMachine) -> None:
+    def note_stuck(self, machine: Machine) -> None:
         """Complete `stuck_location` after a turn has ended with `StuckError`."""
         self._running_machine = None
         if not self.stuck_location and (thread := machine.scheduler.running) and thread.spin:
@@ -59,7 +59,7 @@ class TurnWatchdog:
             self.is_stuck_in_spin = True
         self.stuck_location += location_in(machine.python.stack_reader.stack_dump)
 
-    def _take_events(self, machine: ExecutableMachine) -> None:
+    def _take_events(self, machine: Machine) -> None:
         machine.log.finish_lines()
         self.stuck_events = machine.log.take()
 

@@ -10,7 +10,7 @@ import pytest
 from simharness.processes.faults.delays import Stall
 from simharness.processes.tracer import clock_page, vdso
 from simharness.processes.tracer.abi.native import IS_ARM
-from simharness.processes.tracer.scheduler import CALL_NS, SLICE_CALLS
+from simharness.processes.tracer.dispatcher import CALL_NS, SLICE_CALLS
 from simharness.processes.tracer.symbols import functions_of
 from simharness.simulator.scenario.faults.peers import ClockOffset
 from tests.documents import ROOT

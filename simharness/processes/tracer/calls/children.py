@@ -16,8 +16,8 @@ from simharness.processes.tracer.abi.errno import ERESTARTSYS
 from simharness.processes.tracer.abi.resource import Rusage
 from simharness.processes.tracer.abi.siginfo import SA_NOCLDWAIT, SigAction, SigInfo
 from simharness.processes.tracer.abi.wait import WALL, WCLONE, WNOTHREAD
+from simharness.processes.tracer.call_results import RUN_FREE
 from simharness.processes.tracer.calls import signals
-from simharness.processes.tracer.calls.action import RUN_FREE
 from simharness.processes.tracer.calls.handler import HandlerResult, handles
 from simharness.processes.tracer.calls.identity import USER_ID
 from simharness.processes.tracer.threads import INIT_ID, Blocking, Process, Thread, signal_bit

@@ -62,8 +62,8 @@ from simharness.processes.tracer.abi.socket import (
     MMsgHdr,
     MsgHdr,
 )
+from simharness.processes.tracer.call_results import DONE, RESTART, RUN, RUN_FREE, CallAction
 from simharness.processes.tracer.calls import signals, sockets
-from simharness.processes.tracer.calls.action import DONE, RESTART, RUN, RUN_FREE, CallAction
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.threads import Blocking, Thread, Wait, Waiting, Woken
 from simharness.processes.tracer.virtual_files import guest_socket, link_of

@@ -16,7 +16,7 @@ from simharness.processes.tracer.abi.c_types import LONG, Int, aligned
 from simharness.processes.tracer.abi.dirent import Dirent64, entry_type
 from simharness.processes.tracer.abi.fcntl import AT_FDCWD
 from simharness.processes.tracer.abi.inotify import IN_DONT_FOLLOW
-from simharness.processes.tracer.calls.action import DONE, DONE_FREE
+from simharness.processes.tracer.call_results import DONE, DONE_FREE
 from simharness.processes.tracer.calls.handler import HandlerResult, handles
 from simharness.processes.tracer.calls.path_arguments import (
     locate_argument,

@@ -16,8 +16,8 @@ from simharness.processes.tracer.abi.c_types import POINTER, Int
 from simharness.processes.tracer.abi.fcntl import AT_FDCWD
 from simharness.processes.tracer.abi.limits import BINPRM_BUF_SIZE
 from simharness.processes.tracer.abi.native import SCRATCH_ADDRESS
+from simharness.processes.tracer.call_results import DONE
 from simharness.processes.tracer.calls import processes
-from simharness.processes.tracer.calls.action import DONE
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.calls.path_arguments import (
     SLOT_BYTES,

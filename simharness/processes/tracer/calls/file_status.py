@@ -25,7 +25,7 @@ from simharness.processes.tracer.abi.limits import NAME_MAX
 from simharness.processes.tracer.abi.native import Stat
 from simharness.processes.tracer.abi.stat import S_BLKSIZE
 from simharness.processes.tracer.abi.statfs import EXT4_SUPER_MAGIC, ST_VALID, StatFs
-from simharness.processes.tracer.calls.action import DONE_FREE, RUN_FREE
+from simharness.processes.tracer.call_results import DONE_FREE, RUN_FREE
 from simharness.processes.tracer.calls.handler import HandlerResult, handles
 from simharness.processes.tracer.calls.identity import USER_ID
 from simharness.processes.tracer.calls.path_arguments import (

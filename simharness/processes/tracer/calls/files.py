@@ -35,7 +35,7 @@ from simharness.processes.tracer.abi.mman import MAP_ANONYMOUS, MAP_SHARED, MS_S
 from simharness.processes.tracer.abi.native import NUMBER
 from simharness.processes.tracer.abi.stat import UTIME_NOW, UTIME_OMIT, UtimBuf
 from simharness.processes.tracer.abi.time import Timespec
-from simharness.processes.tracer.calls.action import DONE, DONE_FREE, RESTART, RUN, RUN_FREE
+from simharness.processes.tracer.call_results import DONE, DONE_FREE, RESTART, RUN, RUN_FREE
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.calls.identity import keep_user
 from simharness.processes.tracer.calls.path_arguments import (

@@ -21,7 +21,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from simharness.processes.tracer.abi.c_types import Int
 from simharness.processes.tracer.abi.native import ARGUMENTS, CALL_NUMBERS
-from simharness.processes.tracer.calls.action import CallAction
+from simharness.processes.tracer.call_results import CallAction
 from simharness.processes.tracer.shared.guest_script import REQUEST_CALL
 from simharness.processes.tracer.threads import Waiting
 

@@ -40,7 +40,7 @@ from simharness.processes.tracer.abi.prctl import (
 from simharness.processes.tracer.abi.resource import RLIM_INFINITY, Rlimit
 from simharness.processes.tracer.abi.sysinfo import SysInfo
 from simharness.processes.tracer.abi.utsname import NEW_UTS_LEN, UtsName
-from simharness.processes.tracer.calls.action import RUN
+from simharness.processes.tracer.call_results import RUN
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.threads import Thread
 

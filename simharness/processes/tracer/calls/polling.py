@@ -18,8 +18,8 @@ from typing import Final
 from simharness.processes.tracer import go_runtime
 from simharness.processes.tracer.abi.c_types import ULONG, Int, aligned, as_int
 from simharness.processes.tracer.abi.poll import PollFd
+from simharness.processes.tracer.call_results import RESTART, RUN, CallAction
 from simharness.processes.tracer.calls import signals
-from simharness.processes.tracer.calls.action import RESTART, RUN, CallAction
 from simharness.processes.tracer.calls.handler import HandlerResult, handles
 from simharness.processes.tracer.threads import Thread, Wait, Waiting, Woken
 

@@ -37,15 +37,15 @@ from simharness.processes.tracer.abi.sched import (
     CLONE_VM,
     CSIGNAL,
 )
+from simharness.processes.tracer.call_results import DONE, CallAction
 from simharness.processes.tracer.calls import children, futexes, signals
-from simharness.processes.tracer.calls.action import DONE, CallAction
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.known_programs import is_shell, is_tool, script_of
 from simharness.processes.tracer.ptrace import EXEC_STOP, EXIT_STOP, system_call
 from simharness.processes.tracer.threads import INIT_ID, Process, Thread, Wait, Waiting
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
+    from simharness.processes.tracer.machine import Machine
 
 FIRST_ID: Final = 4_200_000
 """Above Linux's maximum pid of 4,194,304, so an untranslated id can never hit a real process."""
@@ -61,7 +61,7 @@ class Processes:
     as it has a thread, and may then stay in `zombies`. Virtual ids are never reused.
     """
 
-    def __init__(self, machine: "ExecutableMachine", first_id: int) -> None:
+    def __init__(self, machine: "Machine", first_id: int) -> None:
         self._machine = machine
         self._first_id = first_id
         self._last_id = first_id
@@ -251,9 +251,7 @@ def release_vfork_parent(process: Process) -> None:
         parent.machine.scheduler.wake(parent)
 
 
-def clone_into(
-    thread: Thread, machine: "ExecutableMachine", flags: int, replaced: Thread | None = None
-) -> Thread | None:
+def clone_into(thread: Thread, machine: "Machine", flags: int, replaced: Thread | None = None) -> Thread | None:
     """Run the thread's pending `clone` or `fork`, and add the child to `machine`, or put it in the place of `replaced`.
 
     Return the child, or None if the call failed. On success the parent is still inside the call,
@@ -292,7 +290,7 @@ def _restore_arguments(thread: Thread, saved: list[int]) -> None:
     thread.store_registers()
 
 
-def fork_template(thread: Thread, machine: "ExecutableMachine", replaced: Thread | None = None) -> Thread:
+def fork_template(thread: Thread, machine: "Machine", replaced: Thread | None = None) -> Thread:
     """Fork a template, a preloaded Python process waiting in `clone`. See `clone_into` for the arguments."""
     child = clone_into(thread, machine, thread.arguments[0] | CLONE_PARENT, replaced)
     if child is None:

@@ -19,7 +19,7 @@ from simharness.processes.net.errors import failure
 from simharness.processes.tracer.abi.c_types import Int
 from simharness.processes.tracer.abi.siginfo import SI_KERNEL, SI_QUEUE, SI_TKILL, SI_USER, SigInfo
 from simharness.processes.tracer.abi.signalfd import SignalfdSigInfo
-from simharness.processes.tracer.calls.action import RESTART, RUN
+from simharness.processes.tracer.call_results import RESTART, RUN
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.calls.identity import USER_ID
 from simharness.processes.tracer.ptrace import ThreadEndedError, system_call

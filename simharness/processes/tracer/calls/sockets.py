@@ -71,8 +71,8 @@ from simharness.processes.tracer.abi.socket_names import (
     OPTION_NAMES_BY_LEVEL,
 )
 from simharness.processes.tracer.abi.time import Timeval
+from simharness.processes.tracer.call_results import DONE, RESTART, RUN
 from simharness.processes.tracer.calls import signals
-from simharness.processes.tracer.calls.action import DONE, RESTART, RUN
 from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
 from simharness.processes.tracer.calls.identity import USER_ID
 from simharness.processes.tracer.interfaces import NetlinkSocket

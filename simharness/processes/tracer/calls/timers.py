@@ -39,7 +39,7 @@ from simharness.processes.tracer.calls.handler import HandlerResult, handles
 from simharness.processes.tracer.threads import Thread, signal_bit
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.scheduler import SteadyTimer
+    from simharness.processes.tracer.dispatcher import SteadyTimer
 
 _NS_PER_SECOND: Final = 1_000_000_000
 _NS_PER_MICROSECOND: Final = 1_000

@@ -34,7 +34,7 @@ from simharness.processes.tracer.snapshots.guest_calls import CannotCopyError
 from simharness.processes.tracer.threads import Process
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
+    from simharness.processes.tracer.machine import Machine
 
 # How the links in `/proc/PID/fd` mark a deleted file and a file made by `memfd_create`.
 DELETED: Final = " (deleted)"
@@ -63,7 +63,7 @@ class Rebuild(NamedTuple):
 class FoundFile(NamedTuple):
     """An open file that was found in a guest, before its kind is known."""
 
-    machine: "ExecutableMachine"
+    machine: "Machine"
     process: Process
     """The oldest process that has the file open."""
     descriptor: int

@@ -10,7 +10,7 @@ import signal
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 
-from simharness.processes.tracer.machine import ExecutableMachine
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.ptrace import system_call
 from simharness.processes.tracer.shared.peer_disk import PeerDisk
 from simharness.processes.tracer.snapshots.frozen_processes import FrozenProcess
@@ -28,7 +28,7 @@ class FrozenMachines:
         CannotCopyError: If the state cannot be copied exactly.
     """
 
-    def __init__(self, machines: Collection[ExecutableMachine], disks: Iterable[PeerDisk], directory: str) -> None:
+    def __init__(self, machines: Collection[Machine], disks: Iterable[PeerDisk], directory: str) -> None:
         self._processes = [FrozenProcess(process) for machine in machines for process in machine.processes.alive]
         self._resources = SavedResources(machines, disks, directory)
 

@@ -53,7 +53,7 @@ from simharness.processes.tracer.snapshots.unix_sockets import SavedUnixSocket
 from simharness.processes.tracer.threads import Process
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
+    from simharness.processes.tracer.machine import Machine
 
 _CLASSES_BY_LINK: Final[dict[str, type[Description]]] = {
     "anon_inode:[eventfd]": EventFile,
@@ -100,7 +100,7 @@ def own_descriptors() -> dict[int, str]:
     return links
 
 
-def check_before_reading(machine: "ExecutableMachine") -> None:
+def check_before_reading(machine: "Machine") -> None:
     """Raise CannotCopyError if reading the disk would be pointless, or would trigger inotify events."""
     if machine.start.template.writable:
         raise CannotCopyError(f"{machine.start.peer} may change real files, by the setting `writable`")
@@ -127,9 +127,7 @@ class SavedFiles:
         CannotCopyError: If a file cannot be copied.
     """
 
-    def __init__(
-        self, machine: "ExecutableMachine", disk: SavedDisk, tracer_links: dict[int, str], originals: ExitStack
-    ) -> None:
+    def __init__(self, machine: "Machine", disk: SavedDisk, tracer_links: dict[int, str], originals: ExitStack) -> None:
         self._machine = machine
         self._disk = disk
         self._originals = originals

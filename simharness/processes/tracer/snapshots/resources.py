@@ -20,7 +20,7 @@ from simharness.processes.tracer.snapshots.mappings import SavedMappings
 from simharness.processes.tracer.snapshots.open_files import SavedFiles, check_before_reading, own_descriptors
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
+    from simharness.processes.tracer.machine import Machine
 
 
 class SavedResources:
@@ -39,7 +39,7 @@ class SavedResources:
         CannotCopyError: If something cannot be copied exactly.
     """
 
-    def __init__(self, machines: Iterable["ExecutableMachine"], disks: Iterable[PeerDisk], directory: str) -> None:
+    def __init__(self, machines: Iterable["Machine"], disks: Iterable[PeerDisk], directory: str) -> None:
         machines = list(machines)
         tracer_links = own_descriptors()
         self._store = Store(directory)

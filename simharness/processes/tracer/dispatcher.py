@@ -10,7 +10,7 @@ clock jumps to the next timer.
 The scheduler relies on every thread being in a ptrace stop, except inside `Thread.resume`. Four
 cases depart from the normal cycle of resuming a thread, handling its call and advancing the clock:
 
-- *Free* calls (`calls/action.py`) and the calls of a debugger must not affect the schedule. They
+- *Free* calls (`call_results.py`) and the calls of a debugger must not affect the schedule. They
   take no time, and do not count towards the slice.
 - Most clock reads do not stop the thread (`clock_page.py`). They are charged at its next stop.
 - A *spinning* thread loops without system calls (`spins.py`). It sleeps instead of being resumed,
@@ -31,8 +31,8 @@ from typing import TYPE_CHECKING, Any, Final
 from simharness.processes.shared.outside import raise_if_disk_full, require_space
 from simharness.processes.tracer import clock_page, instructions, spins
 from simharness.processes.tracer.abi.native import CALL_NAMES, NUMBER
+from simharness.processes.tracer.call_results import DONE, DONE_FREE, RUN, RUN_FREE, CallAction
 from simharness.processes.tracer.calls import signals
-from simharness.processes.tracer.calls.action import DONE, DONE_FREE, RUN, RUN_FREE, CallAction
 from simharness.processes.tracer.calls.handler import HANDLERS, NotSimulatedCallError
 from simharness.processes.tracer.output import trace_call
 from simharness.processes.tracer.ptrace import CALL_STOP, ThreadEndedError
@@ -40,7 +40,7 @@ from simharness.processes.tracer.shared.guest_script import DUMP_GUEST
 from simharness.processes.tracer.threads import CallInterruptedError, Process, Spin, Thread, Wait, Woken
 
 if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
+    from simharness.processes.tracer.machine import Machine
 
 CALL_NS: Final = 1_000
 """The virtual time that a call takes. Computing between calls takes none."""
@@ -100,7 +100,7 @@ class Scheduler:
     """
 
     def __init__(
-        self, machine: "ExecutableMachine", now_ns: int, draw: Callable[[int], int] | None, watch: spins.SpinWatch
+        self, machine: "Machine", now_ns: int, draw: Callable[[int], int] | None, watch: spins.SpinWatch
     ) -> None:
         self._machine = machine
         self._draw = draw
