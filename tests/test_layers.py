@@ -13,7 +13,6 @@ import sys
 import tomllib
 from collections.abc import Iterator, Mapping
 from graphlib import CycleError, TopologicalSorter
-from importlib.util import find_spec
 from os.path import commonprefix
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -38,12 +37,8 @@ class Edge(NamedTuple):
     target: str
 
 
-TRACER: Final = "simharness.processes.tracer."
-TRACER_KERNEL: Final = f"{TRACER}machine"
 SANDBOX_PROBE: Final = "simharness/services/commands/optional_features.py"
 """The exception to rule 2: `simharness doctor` tries the guest's real sandbox, in a child process."""
-TRACER_CALLS: Final = f"{TRACER}calls"
-"""The exception to rule 3: as in any kernel, the handlers of system calls use the state of the kernel that calls them."""
 SEARCH_SUPPORT: Final = "simharness/processes/faults/while_working.py"
 """It draws faults with Hypothesis. Only a search imports it, and never the run of a saved file."""
 
@@ -175,24 +170,13 @@ def test_the_core_does_not_name_its_extensions() -> None:
 @pytest.mark.slow
 def test_no_cycle_passes_through_a_folder() -> None:
     harness = {file: text for file, text in package_files().items() if file.split("/")[1] in LEVELS}
-    graph = sibling_graph(harness)
-    del graph[TRACER_CALLS]
-    for entry, targets in graph.items():
-        if find_spec(entry).submodule_search_locations is None:
-            targets.discard(TRACER_KERNEL)  # a cycle between files; see the next test
-    assert list(TopologicalSorter(graph).static_order())
+    assert list(TopologicalSorter(sibling_graph(harness)).static_order())
 
 
 @pytest.mark.slow
 def test_no_module_imports_itself_through_others() -> None:
     """Not even within a folder is there an import cycle."""
-    graph = module_graph(package_files())
-    # As in any kernel, a thread knows its machine and the machine its threads. The tracer's modules import that class for its
-    # type only. A cycle at run time would fail the import of the tracer.
-    for module, targets in graph.items():
-        if module.startswith(TRACER):
-            graph[module] = [target for target in targets if target != TRACER_KERNEL]
-    assert list(TopologicalSorter(graph).static_order())
+    assert list(TopologicalSorter(module_graph(package_files())).static_order())
 
 
 @pytest.mark.parametrize(

@@ -5,5 +5,11 @@ that the peer's kernel would have. The traced processes on a machine are its *gu
 runs one machine at a time, for a *turn*, and only one thread of that machine runs at a time. The
 tracer emulates clocks, randomness, ids and the network; the real kernel does the rest.
 
-To follow a turn, read `tracer.py`, `machine.py`, `scheduler.py` and then `calls/`.
+Each of these layers imports only the layers below it. To follow a turn, read them from the top:
+
+- `tracer.py` answers the engine, and `turns.py` orders the steps of a turn.
+- `dispatcher.py` runs the threads, and passes each system call to its handler.
+- `calls/` has the handlers, which receive the machine and the calling thread.
+- `machine.py` joins the parts of the state, such as `processes.py` and `file_system.py`.
+- `threads.py` has the threads and their scheduler, on top of `ptrace.py`.
 """

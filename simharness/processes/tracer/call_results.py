@@ -1,11 +1,12 @@
-"""What a system call handler can tell the scheduler, instead of returning the call's result."""
+"""What the handler of a system call can tell the dispatcher, instead of returning the call's result."""
 
 import enum
+import errno
 from typing import Final
 
 
 class CallAction(enum.Enum):
-    """What the scheduler does with a system call once its handler has returned.
+    """What the dispatcher does with a system call once its handler has returned.
 
     A *free* call takes no virtual time and never ends the thread's time slice. Calls that read
     installed files are free, because their number depends on caches such as Python's bytecode, and
@@ -28,3 +29,14 @@ RUN_FREE: Final = CallAction.RUN_FREE
 DONE: Final = CallAction.DONE
 DONE_FREE: Final = CallAction.DONE_FREE
 RESTART: Final = CallAction.RESTART
+
+
+class NotSimulatedCallError(OSError):
+    """The program used a system call, or a feature of one, that is not simulated.
+
+    The call fails with `code`. The run fails too, unless it is configured to tolerate `what`.
+    """
+
+    def __init__(self, what: str, code: int = errno.ENOSYS) -> None:
+        super().__init__(code, what)
+        self.what = what

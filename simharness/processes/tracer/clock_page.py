@@ -1,10 +1,10 @@
 """Let a guest read the clock without a ptrace stop. Clock reads would otherwise be most of a server's system calls.
 
 Each process has a private *clock page*, which the functions of our vDSO (`vdso.py`) read. Before
-the scheduler resumes a thread, it *grants* a number of reads there. Each read returns a later time
+the dispatcher resumes a thread, it *grants* a number of reads there. Each read returns a later time
 than the one before, exactly as a system call would. Once the reads are used up, the vDSO makes the
-system call. The scheduler grants only reads that would not end the thread's time slice
-(see `scheduler.py`), so a run is the same with and without the page.
+system call. The dispatcher grants only reads that would not end the thread's time slice
+(see `dispatcher.py`), so a run is the same with and without the page.
 
 A guest can overwrite its page. So the tracer rewrites every field before each resume. It reads
 back only the number of unused reads, and never charges more reads than it has granted.
@@ -62,9 +62,8 @@ def grant_reads(thread: Thread, reads: int, read_ns: int) -> int:
     """
     if not thread.process.vdso_address:
         return 0
-    machine = thread.machine
-    steady_ns = machine.scheduler.now_ns
-    wall_ns = machine.wall_ns()
+    steady_ns = thread.scheduler.now_ns
+    wall_ns = thread.scheduler.wall_ns()
     duration_ns = reads * read_ns
     if reads > 0 and 0 <= wall_ns < _MAX_WALL_NS:
         page = _LAYOUT.pack(reads, read_ns, steady_ns + duration_ns, wall_ns + duration_ns)

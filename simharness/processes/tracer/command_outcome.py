@@ -19,18 +19,18 @@ The *command* is the peer's first process, `main`, with all its descendants. The
 
 import os
 import signal
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from simharness.processes.shared.event_log import EventLog
 from simharness.processes.shared.exits import PANIC, Exit, ExitCause
 from simharness.processes.shared.program_events import Excuse, Symptom
 from simharness.processes.shared.service_events import TEST_PEER
 from simharness.processes.tracer.known_programs import DISK_EXITS, STOP_EXITS, WORKER_EXITS
-from simharness.processes.tracer.threads import Process, Thread, signal_bit
+from simharness.processes.tracer.processes import Processes
+from simharness.processes.tracer.shared.protocol import Boot
+from simharness.processes.tracer.threads import Process, Scheduler, Thread, signal_bit
 from simharness.simulator.hosts.external import PROGRAM_ERROR_TOLERATED
 from simharness.support.units import NS_PER_S
-
-if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
 
 _CRASH_SIGNALS: Final = (
     signal.SIGSEGV,
@@ -65,13 +65,16 @@ class _ChildEnd(NamedTuple):
 class CommandOutcome:
     """The facts that explain the end of one command, and the resulting status.
 
-    Each fact must arrive before the `process_ended` call that it explains. The machine sets
+    Each fact must arrive before the `process_ended` call that it explains. `turns.py` sets
     `sent_signal` and `lost_children` before it sends a signal. A Python process calls the methods
     marked "Request", through `python_guests.py`, before it exits.
     """
 
-    def __init__(self, machine: "Machine") -> None:
-        self._machine = machine
+    def __init__(self, start: Boot, scheduler: Scheduler, processes: Processes, log: EventLog) -> None:
+        self._start = start
+        self._scheduler = scheduler
+        self._processes = processes
+        self._log = log
         self.main: Process | None = None
         """The first process, while it is alive."""
         self.sidecar: Process | None = None
@@ -94,7 +97,7 @@ class CommandOutcome:
 
     def detach_sidecar(self, _thread: Thread, pid: int) -> None:
         """Request: the first process has started the sidecar, which the program must not see as its child."""
-        sidecar = self.sidecar = self._machine.processes.process(pid)
+        sidecar = self.sidecar = self._processes.process(pid)
         sidecar.parent = None
         sidecar.belongs_to_sidecar = True
         sidecar.stalls_itself = True  # it is not code under test, so it never stalls
@@ -123,7 +126,7 @@ class CommandOutcome:
 
     def processes(self) -> list[Process]:
         """Return the live processes of the command."""
-        return [process for process in self._machine.processes.alive if not process.belongs_to_sidecar]
+        return [process for process in self._processes.alive if not process.belongs_to_sidecar]
 
     def is_running(self) -> bool:
         """Return whether the command has yet to end."""
@@ -149,15 +152,15 @@ class CommandOutcome:
 
     def report_survived_panics(self, *, is_last_turn: bool) -> None:
         """Record the panics that no exit has followed."""
-        now_ns = self._machine.scheduler.now_ns
-        for process in self._machine.processes.alive:
+        now_ns = self._scheduler.now_ns
+        for process in self._processes.alive:
             crash = None if process.is_debug_command else process.error_output.crash
             if crash and (is_last_turn or now_ns > crash.at_ns + _EXIT_DELAY_NS):
                 self._report_panic(process)
 
     def report_untested_shutdowns(self) -> None:
         """Before all processes are killed, list those that have not been able to handle the stop signal."""
-        stop_signal = self._machine.start.stop_signal
+        stop_signal = self._start.stop_signal
         if self.sent_signal != stop_signal:
             return
         signal_name = signal.Signals(stop_signal).name
@@ -172,20 +175,20 @@ class CommandOutcome:
                 summary = f"early kill of {process.name} after {signal_name}"
             else:
                 continue  # its grace period is over, so the test has asked for this kill
-            self._machine.log.add(
+            self._log.add(
                 PROGRAM_ERROR_TOLERATED, error=summary, signature=summary, traceback="", excuse=Excuse.SHUTDOWN_UNTESTED
             )
 
     def _judge_end(self, process: Process, fatal_signal: int, exit_code: int, *, decides_result: bool) -> None:
         """Record a nonzero status or a fatal signal, unless it is expected or its cause is already recorded."""
-        process.error_output.forget_logged_stack(before_ns=self._machine.scheduler.now_ns - _EXIT_DELAY_NS)
+        process.error_output.forget_logged_stack(before_ns=self._scheduler.now_ns - _EXIT_DELAY_NS)
         shell_code = _SHELL_SIGNAL_OFFSET + fatal_signal if fatal_signal else exit_code
         cause = self._cause_of_end(process, shell_code)
         if cause is None:
             self._tell_parent(process, shell_code, None)
             return
         if decides_result:
-            self._machine.log.finish_lines()
+            self._log.finish_lines()
         end = self._describe_end(process, fatal_signal, exit_code, cause, is_worker=not decides_result)
         # Our own SIGKILL can follow a panic, which is then reported by itself.
         has_crashed = fatal_signal in _CRASH_SIGNALS or (end.crash is not None and not fatal_signal)
@@ -219,16 +222,16 @@ class CommandOutcome:
         child = self._child_ends.get(process)
         if child is None or cause.is_bug or process.error_output.crash:
             return cause
-        is_recent = self._machine.scheduler.now_ns <= child.at_ns + _EXIT_DELAY_NS
+        is_recent = self._scheduler.now_ns <= child.at_ns + _EXIT_DELAY_NS
         return child.cause if is_recent and child.exit_code == shell_code else cause
 
     def _tell_parent(self, process: Process, shell_code: int, cause: ExitCause | None) -> None:
         if process.parent is not None:
-            self._child_ends[process.parent] = _ChildEnd(shell_code, self._machine.scheduler.now_ns, cause)
+            self._child_ends[process.parent] = _ChildEnd(shell_code, self._scheduler.now_ns, cause)
 
     def _is_judged_worker(self, process: Process) -> bool:
         """Tell whether a child's clean exit counts. A test judges the commands that it starts, and `setup` is not under test."""
-        start = self._machine.start
+        start = self._start
         return process.is_worker and not (process.belongs_to_sidecar or start.is_setup or start.peer == TEST_PEER)
 
     def _is_requested_end(self, process: Process, fatal_signal: int, exit_code: int) -> bool:
@@ -261,7 +264,7 @@ class CommandOutcome:
 
     def _last_output(self, process: Process) -> list[str]:
         """Return the last lines before an exit, or before the crash report of the process."""
-        output = list(self._machine.log.last_lines)
+        output = list(self._log.last_lines)
         errors = process.error_output
         if errors.crash:
             first_line = errors.crash.lines[0]
@@ -272,8 +275,8 @@ class CommandOutcome:
 
     def _record(self, process: Process, end: Exit, excuse: Excuse | None = None) -> None:
         process.error_output.crash = None
-        start = self._machine.start
-        end.record(self._machine.log, start.tolerate, start.outage_errors, excuse)
+        start = self._start
+        end.record(self._log, start.tolerate, start.outage_errors, excuse)
 
 
 def _is_logged_stack(end: Exit) -> bool:

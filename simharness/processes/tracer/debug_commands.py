@@ -6,15 +6,13 @@ their exit status go to the user, and never into the run's events. They may chan
 
 import os
 import signal
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from simharness.processes.shared.process_protocol import CommandProgress
-from simharness.processes.tracer.calls import signals
+from simharness.processes.tracer import signals
+from simharness.processes.tracer.processes import Processes
 from simharness.processes.tracer.shared.protocol import Boot
 from simharness.processes.tracer.threads import Process
-
-if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
 
 _SHELL_SIGNAL_OFFSET: Final = 128
 
@@ -25,8 +23,8 @@ class DebugCommands:
     start: Boot
     """The request for the latest command."""
 
-    def __init__(self, machine: "Machine") -> None:
-        self._machine = machine
+    def __init__(self, processes: Processes) -> None:
+        self._processes = processes
         self._main: Process | None = None
         self._progress: CommandProgress | None = None
         """None until the first command."""
@@ -37,7 +35,6 @@ class DebugCommands:
         self._main = process
         self._progress = self._progress or CommandProgress([])
         process.is_debug_command = process.belongs_to_sidecar = True
-        self._machine.files.show_real_paths((*self._machine.start.template.visible, *start.debug_visible))
 
     def write(self, stream: str, data: bytes) -> None:
         """Keep output for the user."""
@@ -61,6 +58,6 @@ class DebugCommands:
 
     def interrupt(self) -> None:
         """Kill all debug commands."""
-        for process in list(self._machine.processes.alive):
+        for process in list(self._processes.alive):
             if process.is_debug_command and process.threads:
                 signals.send(process.threads[0], signal.SIGKILL)

@@ -30,9 +30,10 @@ import os
 import posixpath
 import re
 import sys
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
+from typing import Final, NamedTuple, NoReturn
 
 from simharness.processes.containment.permissions import Need, Refusal, refusal_of
 from simharness.processes.containment.system_calls import CallingThread, calls_by_number
@@ -40,23 +41,23 @@ from simharness.processes.containment.write_access import DEVICES, Change, Escap
 from simharness.processes.disk.disk_calls import SYNC_CALLS, ProgramDisk
 from simharness.processes.disk.power_loss import FinishSync
 from simharness.processes.net.errors import failure
+from simharness.processes.shared.event_log import EventLog
 from simharness.processes.shared.sdk_output import SDK_DEVICE
-from simharness.processes.tracer import system_files
+from simharness.processes.shared.sync_times import SyncTimes
 from simharness.processes.tracer.abi.fcntl import AT_FDCWD
 from simharness.processes.tracer.abi.native import ARCHITECTURE, NUMBER
-from simharness.processes.tracer.call_results import DONE, RUN, RUN_FREE, CallAction
-from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError
+from simharness.processes.tracer.call_results import DONE, RUN, RUN_FREE, CallAction, NotSimulatedCallError
 from simharness.processes.tracer.output import SDK_STREAM
+from simharness.processes.tracer.processes import Processes
 from simharness.processes.tracer.shared import site_hook, sqlite_use
 from simharness.processes.tracer.shared.input_recorder import InputRecorder
 from simharness.processes.tracer.shared.overlay import Overlay
 from simharness.processes.tracer.shared.peer_disk import VOLATILE, PeerDisk
-from simharness.processes.tracer.shared.protocol import Listing
-from simharness.processes.tracer.threads import Thread, Wait, Waiting
+from simharness.processes.tracer.shared.protocol import Boot, Listing
+from simharness.processes.tracer.system_files import GENERATED, SystemFiles
+from simharness.processes.tracer.threads import HandlerResult, Scheduler, Thread, Wait, Waiting
 from simharness.processes.tracer.virtual_files import link_of
-
-if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.volumes import Volumes
 
 CHANGING_CALLS: Final = calls_by_number(ARCHITECTURE)
 _ALIASES: Final = {
@@ -109,13 +110,30 @@ class FileSystem:
     `copy_on_write`, `check_change` and `before_path_call`, before the kernel runs the call.
 
     Args:
-        machine: The machine.
         directory: The real directory of the tracer, which has all private files.
+        streams: The real files behind standard output and the like.
     """
 
-    def __init__(self, machine: "Machine", directory: str) -> None:
-        self._machine = machine
-        self._disk = machine.disk
+    def __init__(
+        self,
+        start: Boot,
+        disk: PeerDisk,
+        volumes: Volumes | None,
+        directory: str,
+        streams: Iterable[str],
+        scheduler: Scheduler,
+        processes: Processes,
+        system_files: SystemFiles,
+        sync_times: SyncTimes,
+        log: EventLog,
+    ) -> None:
+        self._start = start
+        self._disk = disk
+        self._scheduler = scheduler
+        self._processes = processes
+        self._system_files = system_files
+        self._sync_times = sync_times
+        self._log = log
         self._private_prefixes = (f"{directory}/", "/memfd:")
         self.bytecode = f"{directory}/bytecode/"
         """Holds the files of `bytecode.py` and `site_hook.py`. They count as installed."""
@@ -124,23 +142,23 @@ class FileSystem:
         self._disk_root = str(self._disk.files)
         self._volatile_root = str(self._disk.volatile)
         self._temporary_prefixes = tuple([f"{self._volatile_root}{path}/" for path in VOLATILE])
-        template = machine.start.template
-        self._mounts = _prefix_pattern(machine.start.mounts)
-        self._volumes = machine.volumes
-        self._volume_paths = _prefix_pattern(machine.start.volumes)
+        template = start.template
+        self._mounts = _prefix_pattern(start.mounts)
+        self._volumes = volumes
+        self._volume_paths = _prefix_pattern(start.volumes)
         self.show_real_paths(template.visible)
-        self._writable = (self._disk_root, self._volatile_root, *machine.streams)
+        self._writable = (self._disk_root, self._volatile_root, *streams)
         if self._volumes:
             self._writable += (self._volumes.root,)
-        root = machine.start.directory
+        root = start.directory
         # A virtual environment in the project stays read-only, because templates have already imported from it.
         read_only_paths = [path for path in (sys.prefix, sys.base_prefix, directory) if path.startswith(f"{root}/")]
         self.overlay = Overlay(root, (*read_only_paths, *template.writable), self._disk, self._note_read)
-        self.abstract_prefix = os.fsencode(f"\0{os.getpid()}.{machine.start.disk}")
+        self.abstract_prefix = os.fsencode(f"\0{os.getpid()}.{start.disk}")
         """Makes the abstract names of Unix sockets private."""
         self.real_paths: dict[str, None] = {}
         """The real paths that guests have named. A directory that they have listed ends with a slash."""
-        self.recorder = InputRecorder() if machine.start.records_inputs else None
+        self.recorder = InputRecorder() if start.records_inputs else None
         self.opened: list[bytes] = []
         """The host files opened in this turn, for the next `TurnEnd`."""
         self.cookies: dict[str, dict[str, int]] = {}
@@ -148,8 +166,6 @@ class FileSystem:
 
         All private directories share the entry under the empty string.
         """
-        self.generated: dict[str, str] = {}
-        """What `system_files` has last written, by real path."""
         self.opening_fifos: dict[Thread, FifoEnd] = {}
         """The threads that wait for the other end of a named pipe."""
         self.peer_ids: dict[str, int] = {}
@@ -164,7 +180,7 @@ class FileSystem:
 
     def show_real_paths(self, paths: tuple[str, ...]) -> None:
         """Choose the real paths that stay visible below `/tmp` and the like. The writable ones always do."""
-        self._visible = _prefix_pattern((*paths, *self._machine.start.template.writable))
+        self._visible = _prefix_pattern((*paths, *self._start.template.writable))
 
     @property
     def has_fifos(self) -> bool:
@@ -199,7 +215,7 @@ class FileSystem:
 
     def site_hooks_in(self, directory: str) -> dict[str, str]:
         """Return the `.pth` files that `site_hook.py` adds to this directory, as name -> real path."""
-        hook = self._machine.start.site_hook
+        hook = self._start.site_hook
         if hook is None or os.path.realpath(directory) != hook.directory:
             return {}
         return {name: site_hook.real_path(text, self.bytecode) for name, text in hook.files}
@@ -213,7 +229,7 @@ class FileSystem:
         if self._volumes and self.volume_of(real):
             return real.removeprefix(self._volumes.root)
         if real.startswith("/proc/") and (match := re.fullmatch(r"/proc/(\d+)(.*)", real)):
-            return f"/proc/{self._machine.processes.virtual_id(int(match[1]))}{match[2]}"
+            return f"/proc/{self._processes.virtual_id(int(match[1]))}{match[2]}"
         return real
 
     def locate(self, thread: Thread, path: str, directory: int = AT_FDCWD, last: Change = Change.CONTENT) -> Location:
@@ -303,8 +319,8 @@ class FileSystem:
             return Location(self._disk_root + normalised + trailing_slash, is_rewritten=True, is_private=True)
         if _VOLATILE.match(normalised) and not self._visible.match(normalised):
             return Location(self._volatile_root + normalised + trailing_slash, is_rewritten=True, is_private=True)
-        if system_files.GENERATED.match(normalised):
-            return Location(system_files.real_path(thread, normalised), is_rewritten=True, is_private=True)
+        if GENERATED.match(normalised):
+            return Location(self._system_files.real_path(thread, normalised), is_rewritten=True, is_private=True)
         if normalised == SDK_DEVICE:
             return Location(self.sdk_file, is_rewritten=True, is_private=True)
         if normalised.startswith("/dev/") and normalised not in DEVICES:
@@ -366,7 +382,7 @@ class FileSystem:
         """Return whether `real` is a regular file that some guest has open."""
         if not Path(real).is_file():
             return False
-        for process in self._machine.processes.alive:
+        for process in self._processes.alive:
             links = sorted(Path(f"/proc/{process.pid}/fd").glob("*"))
             if any(str(link.readlink()) == real for link in links):
                 return True
@@ -413,13 +429,13 @@ class FileSystem:
             return target
         # The C library names another thread by writing to its `comm`.
         comm_files = [f"/proc/{other.tid}/comm" for other in thread.process.threads] if real.endswith("/comm") else []
-        real_paths = () if thread.process.is_debug_command else self._machine.start.template.writable
+        real_paths = () if thread.process.is_debug_command else self._start.template.writable
         access = WriteAccess(thread.tid, (*self._writable, *real_paths, *comm_files))
         target = access.resolve(real, follow=change is Change.CONTENT)
         if objection := access.objection_to_resolved(target, change):
             if thread.process.is_debug_command:
                 raise failure(errno.EROFS)
-            if need and (refusal := refusal_of(real, target, need, self._machine.start.template.project)):
+            if need and (refusal := refusal_of(real, target, need, self._start.template.project)):
                 self._refuse(refusal)
             call = f"the system call {thread.call_name}" + (f"({path!r})" if path else "")
             if not path and self.overlay.covers(target) and Path(target).is_file():
@@ -439,7 +455,7 @@ class FileSystem:
 
     def _refuse(self, refusal: Refusal) -> NoReturn:
         event = refusal.event()
-        self._machine.log.add(event.pop("kind"), **event)
+        self._log.add(event.pop("kind"), **event)
         raise failure(refusal.code)
 
     def check_one_file_system(self, targets: list[str]) -> None:
@@ -500,8 +516,7 @@ class FileSystem:
 
     def _wait_for_sync(self, finish_sync: FinishSync, result: int | CallAction) -> Waiting[int | CallAction]:
         """Keep a thread in its call until its sync has finished. As on Linux, no signal interrupts the call."""
-        machine = self._machine
-        yield Wait(machine.scheduler.now_ns + machine.sync_times.begin_sync(), is_interruptible=False)
+        yield Wait(self._scheduler.now_ns + self._sync_times.begin_sync(), is_interruptible=False)
         finish_sync()
         return result
 
@@ -526,7 +541,7 @@ class FileSystem:
     def note_changed(self, real: str) -> None:
         """Set the simulated mtime of a file, if the file still has this name."""
         with suppress(OSError):
-            self.disk_of(real).record(os.lstat(real)).modified_ns = self._machine.wall_ns()
+            self.disk_of(real).record(os.lstat(real)).modified_ns = self._scheduler.wall_ns()
 
     def socket_path(self, thread: Thread, path: str, *, creates: bool) -> str:
         """Return the path to give the kernel for a Unix socket. The host's sockets appear not to exist."""
@@ -547,7 +562,7 @@ class FileSystem:
         path = self._new_socket
         self._new_socket = ""
         if path:
-            self._disk.note_created(path, self._machine.wall_ns())
+            self._disk.note_created(path, self._scheduler.wall_ns())
 
 
 def _caller(thread: Thread) -> CallingThread:

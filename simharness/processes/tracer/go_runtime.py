@@ -57,7 +57,7 @@ def delay_monitor(monitor: Thread) -> Waiting[None]:
     is_needed = partial(_is_monitor_needed, monitor, monitor.process.busy_ns + _GO_SLICE_NS)
     if not is_needed() and not monitor.has_signal():
         # A signal ends this wait too, and then interrupts the sleep itself.
-        yield Wait(monitor.machine.scheduler.now_ns + _MAX_DELAY_NS, is_needed)
+        yield Wait(monitor.scheduler.now_ns + _MAX_DELAY_NS, is_needed)
 
 
 def _is_monitor_needed(monitor: Thread, busy_limit_ns: int) -> bool:

@@ -7,15 +7,14 @@ or make it fail.
 
 import struct
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from simharness.processes.net.bound_ports import ReceivedDatagram
-from simharness.processes.net.names import LOOPBACK, is_address, pack_address
+from simharness.processes.net.names import LOOPBACK, HostNames, is_address, pack_address
+from simharness.processes.net.socket_faults import SocketFaults
 from simharness.processes.net.socket_files import DatagramSocket
 from simharness.processes.net.stream import Endpoint
-
-if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.threads import Scheduler
 
 ADDRESS: Final = Endpoint("127.0.0.53", 53)
 _HEADER: Final = struct.Struct(">6H")
@@ -70,8 +69,10 @@ def _encode_reply(question: _Question, code: int, records: list[bytes]) -> bytes
 class NameServer:
     """Answers the queries that guests send to `ADDRESS`."""
 
-    def __init__(self, machine: "Machine") -> None:
-        self._machine = machine
+    def __init__(self, scheduler: Scheduler, names: HostNames, faults: SocketFaults) -> None:
+        self._scheduler = scheduler
+        self._names = names
+        self._faults = faults
 
     def answer(self, client: DatagramSocket, query: bytes, target: Endpoint) -> bool:
         """If a datagram is addressed to this server, handle it and return True."""
@@ -80,9 +81,8 @@ class NameServer:
         question = _parse_question(query)
         if question is None:
             return True
-        machine = self._machine
-        now_ns = machine.scheduler.now_ns
-        delay_ns, fails = machine.socket_faults.look_up(question.name, now_ns)
+        now_ns = self._scheduler.now_ns
+        delay_ns, fails = self._faults.look_up(question.name, now_ns)
         if fails:
             reply = _encode_reply(question, _SERVER_FAILURE, [])
         elif (records := self._records(question.name, question.record_type)) is None:
@@ -92,14 +92,14 @@ class NameServer:
         datagram = ReceivedDatagram(reply, ADDRESS, local_address=LOOPBACK, destination=LOOPBACK)
         deliver = partial(client.port().receive, datagram)
         if delay_ns:
-            machine.scheduler.set_timer(now_ns + delay_ns, deliver)
+            self._scheduler.set_timer(now_ns + delay_ns, deliver)
         else:
             deliver()
         return True
 
     def _records(self, name: str, record_type: int) -> list[bytes] | None:
         """Return the data of each answer, or None if the name does not exist."""
-        names = self._machine.stack.names
+        names = self._names
         if name.endswith(_REVERSE_SUFFIX):
             octets = name.removesuffix(_REVERSE_SUFFIX).split(".")
             peer = names.peer_at.get(".".join(reversed(octets)))

@@ -5,23 +5,21 @@ the resulting marks at the end of its turn. These requests take no virtual time.
 """
 
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
 from simharness.processes.net.socket_files import StreamSocket
 from simharness.processes.net.stream import Connection
 from simharness.processes.shared.process_protocol import OriginMark, RawOrigin
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.threads import Thread
-
-if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
 
 
 class OriginMarks:
     """The marks of one machine that have not been reported yet."""
 
-    def __init__(self, machine: "Machine") -> None:
+    def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self._marks: list[OriginMark] = []
 

@@ -6,34 +6,30 @@ tracer through a pseudo system call. For example, `request("mute", True)` in the
 travel as JSON.
 
 To add a request, write a method whose docstring starts with "Request", and list it in
-`_collect_requests`. Guests send the method's name, so a rename must include `tracer/guest/`. If an
+the constructor. Guests send the method's name, so a rename must include `tracer/guest/`. If an
 answer does not fit the guest's buffer, the request is repeated, so it must then be idempotent.
 """
 
 import hashlib
 import json
 import os
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import msgspec
 
 from simharness.processes.shared.coverage_arc import Arc
 from simharness.processes.shared.debugger_protocol import DebuggerAction, DebuggerAnswer, DebuggerRequest
 from simharness.processes.shared.process_protocol import RawOrigin, Statement
-from simharness.processes.tracer import warm_exec
+from simharness.processes.tracer import signals
 from simharness.processes.tracer.call_results import DONE_FREE
-from simharness.processes.tracer.calls import signals
-from simharness.processes.tracer.calls.handler import HandlerResult, handles
-from simharness.processes.tracer.python_imports import TemplateImports
+from simharness.processes.tracer.calls.handler import handles
+from simharness.processes.tracer.dispatcher import Dispatcher
+from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.origins import OriginMarks
 from simharness.processes.tracer.python_inspections import Inspections
-from simharness.processes.tracer.python_stack import StackReader
-from simharness.processes.tracer.python_stalls import LineStalls
 from simharness.processes.tracer.shared.guest_script import CALL_GUEST
-from simharness.processes.tracer.threads import Process, Thread, TimeStop
-
-if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine, Shared
+from simharness.processes.tracer.statements import Statements
+from simharness.processes.tracer.threads import HandlerResult, Thread, TimeStop
 
 _FREE_REQUESTS: Final = (
     "visit",
@@ -53,26 +49,22 @@ _FREE_REQUESTS: Final = (
 
 
 class PythonGuests:
-    """The state that the tracer keeps about the Python processes of one machine.
+    """Answers the requests of the Python processes of one machine.
 
-    Each exchange with several steps has its own object: `imports`, `stalls`, `inspections` and
-    `stack_reader`. This class answers the simple requests itself.
+    Each exchange with several steps has its own object, such as `inspections`. This class answers the
+    simple requests itself.
     """
 
-    def __init__(self, machine: "Machine", shared: "Shared") -> None:
+    def __init__(self, machine: Machine, dispatcher: Dispatcher) -> None:
         self._machine = machine
-        self._shared = shared
         self._debugger_answer = DebuggerAnswer()
-        self.imports = TemplateImports()
-        self.stalls = LineStalls(machine)
-        self.inspections = Inspections(machine)
-        self.stack_reader = StackReader()
-        self.requests = self._collect_requests()
-
-    def _collect_requests(self) -> dict[str, Callable[..., object]]:
-        """Return the function that answers each request, by the name that guests send."""
-        outcome = self._machine.outcome
-        methods: list[Callable[..., object]] = [
+        self.inspections = Inspections(machine, dispatcher)
+        self.statements = Statements(machine)
+        self.origin_marks = OriginMarks(machine)
+        outcome = machine.outcome
+        methods = (
+            self.start,
+            self.ready,
             self.begin_command,
             self.reason,
             self.now_ns,
@@ -88,43 +80,67 @@ class PythonGuests:
             self.debugger_answer,
             self.measured_packages,
             self.arc,
-            self.imports.watch_calls,
-            self.imports.next_use,
-            self.imports.give_up_import,
-            self.imports.claim_cold_start,
-            self.stalls.visit,
-            self.stalls.stall,
-            self.stalls.visited_lines,
+            dispatcher.imports.watch_calls,
+            dispatcher.imports.next_use,
+            dispatcher.imports.give_up_import,
+            dispatcher.imports.claim_cold_start,
+            dispatcher.line_stalls.visit,
+            dispatcher.line_stalls.stall,
+            dispatcher.line_stalls.visited_lines,
             self.inspections.thread_states,
             self.inspections.has_timers,
             self.inspections.inspected,
-            self._machine.origin_marks.origin_at_descriptor,
-            self._machine.origin_marks.origin_at_ports,
-            self._machine.captured_output.capture_pipe,
-            self._machine.captured_output.release_pipe,
+            self.origin_marks.origin_at_descriptor,
+            self.origin_marks.origin_at_ports,
+            machine.captured_output.capture_pipe,
+            machine.captured_output.release_pipe,
             outcome.detach_sidecar,
             outcome.is_top_level,
             outcome.explain_end,
             outcome.has_explained_end,
             outcome.exit_with_cause,
             outcome.exit_in_handler,
-        ]
-        return {"start": _describe_start, "ready": _become_ready, **{method.__name__: method for method in methods}}
+        )
+        machine.requests.update({method.__name__: method for method in methods})
 
     # --- the process ------------------------------------------------------------------------------------------------------
 
-    def start_warm_if_possible(self, thread: Thread, path: str) -> None:
-        """Replace the program that `execve` has just loaded from `path` with a copy of the template, if that can run it."""
-        wanted = None if thread.process.is_debug_command else warm_exec.describe(thread, path)
-        if wanted is not None and self._shared.copy_template_over(thread):
-            thread.process.warm_exec = wanted
+    def start(self, thread: Thread) -> dict[str, Any]:
+        """Request: return the settings that a guest needs to run the peer's command."""
+        start = self._machine.debug_commands.start if thread.process.is_debug_command else self._machine.start
+        names = (
+            "program",
+            "command",
+            "env",
+            "project_packages",
+            "tolerate",
+            "outage_errors",
+            "stop_signal",
+            "debug_at_ns",
+        )
+        fields = {name: getattr(start, name) for name in names}
+        fields["records_origins"] = start.records_origins
+        fields["working_directory"] = start.template.working_directory
+        template_fields = {name: getattr(start.template, name) for name in ("imports", "watched_variables")}
+        fields["python"] = msgspec.to_builtins(start.python)
+        fields["sidecar"] = msgspec.to_builtins(start.sidecar)
+        fields["is_exec"] = thread.process.warm_exec is not None
+        if thread.process.warm_exec is not None:
+            fields |= msgspec.to_builtins(thread.process.warm_exec)
+        return fields | template_fields
+
+    def ready(self, thread: Thread) -> None:
+        """Request: note that a template is about to make the `fork` call that creates peers."""
+        self._machine.ready_template = thread
+        # Peers inherit this flag, which keeps them from stalling before their command begins.
+        thread.process.stalls_itself = True
 
     def begin_command(self, thread: Thread, statements_flag: int) -> None:
         """Request: the process has installed its signal handlers, and is about to run its command."""
         thread.process.is_warm = True
         thread.process.stalls_itself = False
         thread.process.statements_flag = statements_flag
-        self._machine.statements.set_flag(thread.process)
+        self.statements.set_flag(thread.process)
         if self._machine.may_stall:
             signals.send(thread, CALL_GUEST, to_process=False)
 
@@ -175,7 +191,7 @@ class PythonGuests:
         """Request: announce an SQLite statement. Return how long to sleep before asking again, or 0."""
         raw_origin = None if origin is None else msgspec.convert(origin, RawOrigin)
         statement = Statement(thread.process.id, connection, text, is_in_transaction, raw_origin)
-        return self._machine.statements.wait_ns(thread, statement)
+        return self.statements.wait_ns(thread, statement)
 
     def mute(self, thread: Thread, is_muted: bool) -> bool:
         """Request: set `Thread.is_muted`, and return its old value."""
@@ -195,7 +211,7 @@ class PythonGuests:
 
         The guest fetches the answer separately, because a request with a long answer is made twice.
         """
-        self._debugger_answer = self._shared.ask_for_debugger(DebuggerRequest(action, text))
+        self._debugger_answer = self._machine.shared.ask_for_debugger(DebuggerRequest(action, text))
 
     def debugger_answer(self, _thread: Thread) -> tuple[bool, str]:
         """Request: return the answer to the last `ask_engine`."""
@@ -209,14 +225,7 @@ class PythonGuests:
 
     def arc(self, _thread: Thread, file: str, module: str, start: int, end: int) -> None:
         """Request: record a coverage arc. Guests cannot buffer arcs, as they may be killed at any call."""
-        self._shared.arcs.append(Arc(file, module, start, end))
-
-    def note_if_unmeasured(self, process: Process) -> None:
-        """Report a Python process that is past its start, and has not loaded the code of `tracer/guest/`."""
-        start = self._machine.start
-        is_wanted = start.template.measured_packages is not None and start.site_hook is not None  # not in a template
-        if is_wanted and process.is_python and not process.is_warm and process is not self._machine.outcome.sidecar:
-            self._shared.unmeasured.append(process.name)
+        self._machine.shared.arcs.append(Arc(file, module, start, end))
 
     # --- the inputs of a cached `setup` step (`shared/input_recorder.py`) -------------------------------------------------
 
@@ -231,34 +240,11 @@ class PythonGuests:
         self._machine.files.listing_of(thread, directory).wanted.update(map(os.fsencode, names))
 
 
-def _become_ready(thread: Thread) -> None:
-    """Note that a template is about to make the `fork` call that creates peers."""
-    thread.machine.ready_template = thread
-    # Peers inherit this flag, which keeps them from stalling before their command begins.
-    thread.process.stalls_itself = True
-
-
-def _describe_start(thread: Thread) -> dict[str, Any]:
-    """Return the settings that a guest needs to run the peer's command."""
-    start = thread.machine.debug_commands.start if thread.process.is_debug_command else thread.machine.start
-    names = ("program", "command", "env", "project_packages", "tolerate", "outage_errors", "stop_signal", "debug_at_ns")
-    fields = {name: getattr(start, name) for name in names}
-    fields["records_origins"] = start.records_origins
-    fields["working_directory"] = start.template.working_directory
-    template_fields = {name: getattr(start.template, name) for name in ("imports", "watched_variables")}
-    fields["python"] = msgspec.to_builtins(start.python)
-    fields["sidecar"] = msgspec.to_builtins(start.sidecar)
-    fields["is_exec"] = thread.process.warm_exec is not None
-    if thread.process.warm_exec is not None:
-        fields |= msgspec.to_builtins(thread.process.warm_exec)
-    return fields | template_fields
-
-
 @handles("request")
-def _request(thread: Thread, address: int, size: int, capacity: int) -> HandlerResult:
+def _request(machine: Machine, thread: Thread, address: int, size: int, capacity: int) -> HandlerResult:
     """Answer `guest_script.request`. The JSON answer overwrites the request in the guest's buffer."""
     name, *arguments = json.loads(thread.read(address, size))
-    function = thread.machine.python.requests[name]
+    function = machine.requests[name]
     answer = json.dumps(function(thread, *arguments)).encode()
     thread.write(address, answer[:capacity])
     if name not in _FREE_REQUESTS:

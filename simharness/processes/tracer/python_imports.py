@@ -5,7 +5,7 @@ be preloaded, or *shared*, only if it would do the same on every peer's machine.
 module calls `os.getpid()` on import:
 
 1. The template sends `watch_calls`, and starts the import.
-2. The scheduler passes the system call to `note_call`, which signals the template.
+2. The dispatcher passes the system call to `note_call`, which signals the template.
 3. The signal handler fetches `next_use`, and abandons the module with `give_up_import`.
 
 Any system call counts as machine-specific unless it is known to be harmless. Wrongly giving up an
@@ -24,9 +24,9 @@ from contextlib import suppress
 from typing import Final
 
 from simharness.processes.containment.system_calls import WRITE_FLAGS
-from simharness.processes.tracer import system_files
+from simharness.processes.tracer import signals, system_files
 from simharness.processes.tracer.abi.random import GRND_INSECURE
-from simharness.processes.tracer.calls import signals
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.shared.guest_script import CALL_GUEST
 from simharness.processes.tracer.shared.protocol import UnsharedImport
 from simharness.processes.tracer.shared.unshared_imports import remaining_imports
@@ -67,21 +67,18 @@ _MAX_PATH_CHARACTERS: Final = 200
 class TemplateImports:
     """The imports of a template. It calls the methods marked "Request" through `python_guests.py`."""
 
-    def __init__(self) -> None:
-        self.importing: Thread | None = None
-        """The thread of a template that imports modules for the peers."""
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
         self.unshared: dict[UnsharedImport, None] = {}
         """The imports that a template has given up."""
         self._uses: deque[str] = deque()
         """The uses that the template has not fetched yet. C code can make several before the signal handler runs."""
         self.with_effect: set[Process] = set()
         """The Python processes that have had an effect since their command began."""
-        self.cold_starts: set[Process] = set()
-        """The copies that start again, and must not become copies a second time."""
 
     def watch_calls(self, thread: Thread, is_importing: bool) -> None:
         """Request: start or stop watching the system calls of a template's import."""
-        self.importing = thread if is_importing else None
+        self._machine.importer = thread if is_importing else None
         self._uses.clear()  # an abandoned import may have left some
 
     def note_call(self, thread: Thread, *, takes_time: bool) -> None:
@@ -89,8 +86,11 @@ class TemplateImports:
 
         Only the template knows which module made the call.
         """
-        if thread is self.importing and (_depends_on_machine(thread) if takes_time else _is_project_file(thread)):
-            self._uses.append(_describe_use(thread))
+        machine = self._machine
+        if thread is machine.importer and (
+            _depends_on_machine(machine, thread) if takes_time else _is_project_file(machine, thread)
+        ):
+            self._uses.append(_describe_use(machine, thread))
             signals.send(thread, CALL_GUEST, to_process=False)
 
     def note_effect(self, thread: Thread) -> None:
@@ -108,7 +108,7 @@ class TemplateImports:
         """Request: return whether a copy may start again, because it has had no effect. It must then do so."""
         if thread.process in self.with_effect:
             return False
-        self.cold_starts.add(thread.process)
+        thread.process.needs_cold_start = True
         return True
 
     def give_up_import(
@@ -135,15 +135,15 @@ class TemplateImports:
         return [name for name in names if not is_in_packages(name, given_up)]
 
 
-def _describe_use(thread: Thread) -> str:
+def _describe_use(machine: Machine, thread: Thread) -> str:
     """Name the file that the current call reads, or else the call."""
-    path = _path_read(thread)
-    if path in thread.machine.streams:
-        return f"the file of {thread.machine.streams[path]}"
+    path = _path_read(machine, thread)
+    if path in machine.streams:
+        return f"the file of {machine.streams[path]}"
     return f"the file {path[:_MAX_PATH_CHARACTERS]}" if path else f"the system call {thread.call_name}"
 
 
-def _depends_on_machine(thread: Thread) -> bool:
+def _depends_on_machine(machine: Machine, thread: Thread) -> bool:
     """Tell whether the current call of a template keeps the peers from sharing an import."""
     if thread.call_name == "clock_gettime":
         # Python reads the monotonic clock whenever it takes a lock. That is harmless, because the
@@ -156,27 +156,26 @@ def _depends_on_machine(thread: Thread) -> bool:
     if thread.call_name in _SAME_ON_ALL_MACHINES:
         return False
     if thread.call_name == "statfs":  # libselinux, which many wheels include, looks for its file system
-        return _path_read(thread) not in {"/sys/fs/selinux", "/selinux"}
+        return _path_read(machine, thread) not in {"/sys/fs/selinux", "/selinux"}
     # Extensions in Rust read `/proc/self/cgroup` to count the processors, and libselinux reads `/proc/filesystems`.
-    return not system_files.is_same_on_all_machines(_path_read(thread))
+    return not system_files.is_same_on_all_machines(_path_read(machine, thread))
 
 
-def _is_project_file(thread: Thread) -> bool:
+def _is_project_file(machine: Machine, thread: Thread) -> bool:
     """Tell whether the current call names a file of the project, of which a peer may have its own version."""
     if thread.call_name not in _PATH_ARGUMENTS:
         return False
-    template = thread.machine.start.template
-    path = os.path.normpath(os.path.join(template.working_directory, _path_read(thread)))  # noqa: PTH118  # any text
+    template = machine.start.template
+    path = os.path.normpath(os.path.join(template.working_directory, _path_read(machine, thread)))  # noqa: PTH118  # any text
     if _INSTALLED_PATH.search(path) or path.startswith((f"{sys.prefix}/", f"{sys.base_prefix}/", own_package.PACKAGE)):
         return False
     roots = tuple([f"{root}/" for root in (*template.project, template.working_directory)])
     return path.startswith(roots) and not os.path.isdir(path)  # noqa: PTH112  # it never raises
 
 
-def _path_read(thread: Thread) -> str:
+def _path_read(machine: Machine, thread: Thread) -> str:
     """Return the path that the current call opens, describes or reads, or an empty string."""
     name = thread.call_name
-    machine = thread.machine
     with suppress(OSError):
         if name in _PATH_ARGUMENTS:
             address = thread.arguments[_PATH_ARGUMENTS[name]]
@@ -185,5 +184,5 @@ def _path_read(thread: Thread) -> str:
                 return path
         if name in {"read", "fstat", "newfstatat", "statx", "lseek", "ioctl"}:
             path = machine.files.guest_path(thread.process.link(f"fd/{thread.arguments[0]}"))
-            return path.replace(f"/proc/{machine.processes.virtual_id(thread.process.pid)}/", "/proc/self/")
+            return path.replace(f"/proc/{thread.process.id}/", "/proc/self/")
     return ""

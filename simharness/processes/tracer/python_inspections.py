@@ -1,7 +1,7 @@
 """Ask Python processes for the failures that only they can see, before it is too late.
 
 A deadlock, or an exception in a future that was never read, does not show in any system call. So
-the machine *inspects* a process before killing it, and at the end of the run. This works only for
+the tracer *inspects* a process before killing it, and at the end of the run. This works only for
 *warm* processes, which have loaded `guest/process.py`.
 
 1. `inspect` saves how each thread waits, and signals the main thread.
@@ -16,15 +16,13 @@ states that step 1 has saved. A thread that has run in between counts as not blo
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Final
 
-from simharness.processes.shared.process_protocol import ALONE_NS, MAX_TURNS_ALONE, TurnStart
+from simharness.processes.tracer.dispatcher import Dispatcher
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.python_signals import GIL_WAIT_NS, call_guest, interrupt_guest
 from simharness.processes.tracer.shared.guest_script import ThreadState
 from simharness.processes.tracer.threads import Process, Thread, Wait, signal_bit
-
-if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
 
 _ANSWER_TIMEOUT_NS: Final = 20 * GIL_WAIT_NS
 _ANSWER_STEP_NS: Final = 100_000
@@ -44,12 +42,13 @@ class _PendingInspection:
 class Inspections:
     """The inspections of one machine. Processes call the methods marked "Request" through `python_guests.py`."""
 
-    def __init__(self, machine: "Machine") -> None:
+    def __init__(self, machine: Machine, dispatcher: Dispatcher) -> None:
         self._machine = machine
+        self._dispatcher = dispatcher
         self._pending: dict[Process, _PendingInspection] = {}
         self._waiting_places: dict[Process, list[str]] = {}
         """The answers to the latest `inspect`."""
-        self._holds_errors = False
+        self.holds_errors = False
         """Whether an inspection found an error that the program has not read yet, but still could."""
 
     def begin_answer(self, thread: Thread) -> str | None:
@@ -72,21 +71,20 @@ class Inspections:
         threads and tasks of each process wait. The main thread answers in a signal handler, so a
         process whose main thread blocks all signals is missing from the result.
         """
-        scheduler = self._machine.scheduler
         self._waiting_places = {}
         for process in list(self._machine.processes.alive if processes is None else processes):
             if any(thread.wait and thread.wait.is_interruptible for thread in process.threads):
-                self._machine.python.note_if_unmeasured(process)
+                self._machine.note_if_unmeasured(process)
             if not (process.is_warm and process.threads):
                 continue
-            scheduler.wake_ready()  # else a thread whose data has come would look blocked
+            self._machine.wake_ready()  # else a thread whose data has come would look blocked
             inspection = _PendingInspection(
                 reason, {thread: thread.wait for thread in process.threads}, self._read_thread_states(process)
             )
             if interrupt_guest(process) or call_guest(process):
                 self._pending[process] = inspection
-                if (thread := process.threads[0]) in scheduler.runnable:
-                    scheduler.run_alone(thread, partial(self._waiting_places.__contains__, process))
+                if (thread := process.threads[0]) in thread.scheduler.runnable:
+                    self._dispatcher.run_alone(thread, partial(self._waiting_places.__contains__, process))
         if reason == "end":
             self._wait_for_answers()
         return self._waiting_places
@@ -104,7 +102,7 @@ class Inspections:
         start_ns = machine.scheduler.now_ns
         for limit_ns in range(start_ns, start_ns + _ANSWER_TIMEOUT_NS, _ANSWER_STEP_NS):
             if any(process.threads and process.is_warm for process in self._pending):
-                machine.scheduler.run(limit_ns)
+                self._dispatcher.run(limit_ns)
         machine.log.is_closed = False
 
     def thread_states(self, thread: Thread, own_ident: int) -> list[ThreadState]:
@@ -134,39 +132,13 @@ class Inspections:
 
     def has_timers(self, thread: Thread) -> bool:
         """Request: return whether a timer will send a signal to the process."""
-        return thread.process.timers.is_any_armed()
+        return self._machine.timers[thread.process].is_any_armed()
 
     def inspected(self, thread: Thread, places: list[str], holds_errors: bool) -> None:
         """Request: deliver the answer to `inspect`."""
         self._pending.pop(thread.process, None)
         self._waiting_places[thread.process] = places
-        self._holds_errors |= holds_errors
-
-    def judge_held_errors(self, turn: TurnStart) -> list[dict[str, Any]]:
-        """After the run, return failure events for the errors that the program never reads.
-
-        The program may have been about to read an error when the run ended. So the machine runs on
-        alone, without packets and without recording other events, for two phases. In the second
-        phase, its connections to other peers are reset.
-        """
-        if not self._holds_errors:
-            return []
-        machine = self._machine
-        now_ns = turn.now_ns
-        events = []
-        machine.log.is_closed = True
-        for resets_connections in (False, True):
-            end_ns = now_ns + ALONE_NS
-            for _ in range(MAX_TURNS_ALONE):
-                end = machine.run_turn(TurnStart(now_ns, turn.wall_ns + now_ns - turn.now_ns))
-                events += end.events
-                if now_ns >= end_ns:
-                    break
-                # The program may wait for an answer without a timeout. A reset lets it go on.
-                if not (resets_connections and machine.stack.fail_remote_connections()):
-                    now_ns = end_ns if end.wake_ns is None else max(now_ns, min(end.wake_ns, end_ns))
-        self.inspect("exit")
-        return events + machine.log.take()
+        self.holds_errors |= holds_errors
 
 
 def _running_state(thread: Thread) -> ThreadState:

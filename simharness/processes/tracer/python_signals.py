@@ -7,7 +7,7 @@ Both signals lead to the same handler in `guest/process.py`, which asks the trac
 
 from typing import Final
 
-from simharness.processes.tracer.calls import signals
+from simharness.processes.tracer import signals
 from simharness.processes.tracer.shared.guest_script import CALL_GUEST, INTERRUPT_GUEST
 from simharness.processes.tracer.threads import Process, Thread, signal_bit
 
@@ -29,7 +29,7 @@ def interrupt_guest(process: Process) -> bool:
     thread = process.threads[0]
     if (wait := thread.wait) is None or not wait.is_interruptible:
         return False
-    is_short = wait.deadline_ns is not None and wait.deadline_ns <= thread.machine.scheduler.now_ns + GIL_WAIT_NS
+    is_short = wait.deadline_ns is not None and wait.deadline_ns <= thread.scheduler.now_ns + GIL_WAIT_NS
     if is_short and thread.call_name == "futex":
         return False  # The thread may be waiting for the GIL, which the handler needs too.
     return _send_if_handled(thread, INTERRUPT_GUEST)

@@ -30,7 +30,7 @@ class StackReader:
         self.stack_dump = ""
 
     def ask_for_stack(self, thread: Thread) -> None:
-        """Stop a thread that is running right now, so that the scheduler calls `read_stack`."""
+        """Stop a thread that is running right now, so that the dispatcher calls `read_stack`."""
         self.is_stack_asked = True
         with suppress(OSError):  # it has just ended
             system_call("tkill", thread.tid, DUMP_GUEST)

@@ -9,22 +9,20 @@ picks those that stall, so it must see every visit exactly once, in order.
 3. When no fault is left, the answer to `visit` tells the process to stop watching.
 
 Requests are slow, so visits that cannot stall are *batched*: the thread lists their point numbers
-in a buffer (`shared/visit_batch.py`). The scheduler calls `open_batch` before it resumes a thread,
+in a buffer (`shared/visit_batch.py`). The dispatcher calls `open_batch` before it resumes a thread,
 and `close_batch` before it handles the next stop, which keeps all visits in order.
 """
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 from simharness.processes.faults.delays import PROGRAM_STALLED
+from simharness.processes.shared.stall_faults import StallHit  # noqa: TC001  # it is loaded anyway
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.python_signals import call_guest
 from simharness.processes.tracer.shared import visit_batch
 from simharness.processes.tracer.threads import Thread
-
-if TYPE_CHECKING:
-    from simharness.processes.shared.stall_faults import StallHit
-    from simharness.processes.tracer.machine import Machine
 
 
 class _StallPoint(NamedTuple):
@@ -38,7 +36,7 @@ class _StallPoint(NamedTuple):
 class LineStalls:
     """The stall points of one machine. Processes call the methods marked "Request" through `python_guests.py`."""
 
-    def __init__(self, machine: "Machine") -> None:
+    def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self._pending_stalls: dict[Thread, StallHit] = {}
         """The stall that `visit` has chosen for a thread, until the thread calls `stall`."""

@@ -11,16 +11,20 @@ import _socket
 import os
 import socket
 import struct
+from collections.abc import Callable
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, NamedTuple
 
 from simharness.processes.net.names import ANY, as_ipv6
 from simharness.processes.net.open_file import OpenFile
 from simharness.processes.net.socket_files import DatagramSocket, StreamSocket
+from simharness.processes.net.stack import Stack
 from simharness.processes.net.stream import Connection, Endpoint, TcpState
-from simharness.processes.tracer.calls.identity import USER_ID
-from simharness.processes.tracer.threads import Thread
-from simharness.processes.tracer.virtual_files import guest_socket, link_of
+from simharness.processes.tracer.processes import Processes
+from simharness.processes.tracer.shared.peer_disk import PeerDisk
+from simharness.processes.tracer.threads import USER_ID, Thread
+from simharness.processes.tracer.virtual_files import VirtualFiles, guest_socket, link_of
 
 _INTERNET_COLUMNS: Final = "st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode"
 _ADDRESS_COLUMNS: Final[dict[int, str]] = {
@@ -79,53 +83,89 @@ class _OpenSocket(NamedTuple):
     inode: int
 
 
-def _open_sockets(thread: Thread) -> dict[str, _OpenSocket]:
-    """Return the sockets of all processes of the machine, by link.
+@dataclass(frozen=True)
+class SocketTables:
+    """The sockets of one machine."""
 
-    A socket without a simulated inode number gets one here, so the order must be deterministic.
-    """
-    machine = thread.machine
-    # The tracer does not see `close`, so look for closed sockets first.
-    machine.virtual_files.update()
-    sockets: dict[str, _OpenSocket] = {}
-    for process in machine.processes.alive:
-        owner = process.threads[0]
-        for descriptor in map(int, sorted(os.listdir(f"/proc/{owner.tid}/fd"))):  # noqa: PTH208  # we need only names
-            link = link_of(owner, descriptor)
-            if link.startswith("socket:") and link not in sockets:
-                status = os.stat(f"fd/{descriptor}", dir_fd=process.directory)
-                sockets[link] = _OpenSocket(owner, descriptor, machine.disk.record(status).number)
-    return sockets
+    disk: PeerDisk
+    processes: Processes
+    stack: Stack
+    virtual_files: VirtualFiles
+    guest_name: Callable[[str | bytes], bytes]
+    """Translates the real address of a Unix socket."""
 
+    def _open_sockets(self) -> dict[str, _OpenSocket]:
+        """Return the sockets of all processes of the machine, by link.
 
-def _simulated_files(thread: Thread) -> dict[OpenFile, int]:
-    """Return the machine's simulated files, each with its inode number."""
-    sockets = _open_sockets(thread)
-    return {
-        virtual.file: sockets[link].inode
-        for link, virtual in thread.machine.virtual_files.by_link.items()
-        if link in sockets
-    }
+        A socket without a simulated inode number gets one here, so the order must be deterministic.
+        """
+        # The tracer does not see `close`, so look for closed sockets first.
+        self.virtual_files.update()
+        sockets: dict[str, _OpenSocket] = {}
+        for process in self.processes.alive:
+            owner = process.threads[0]
+            for descriptor in map(int, sorted(os.listdir(f"/proc/{owner.tid}/fd"))):  # noqa: PTH208  # we need only names
+                link = link_of(owner, descriptor)
+                if link.startswith("socket:") and link not in sockets:
+                    status = os.stat(f"fd/{descriptor}", dir_fd=process.directory)
+                    sockets[link] = _OpenSocket(owner, descriptor, self.disk.record(status).number)
+        return sockets
 
+    def _simulated_files(self) -> dict[OpenFile, int]:
+        """Return the machine's simulated files, each with its inode number."""
+        sockets = self._open_sockets()
+        return {
+            virtual.file: sockets[link].inode for link, virtual in self.virtual_files.by_link.items() if link in sockets
+        }
 
-def format_tcp_table(thread: Thread, family: int) -> str:
-    """Return `/proc/net/tcp` or `/proc/net/tcp6`."""
-    rows = []
-    owned: dict[Connection, None] = {}
-    for file, inode in _simulated_files(thread).items():
-        if not isinstance(file, StreamSocket):
-            continue
-        if file.listener is not None:
-            rows.append(_Row(file.family, file.local, _NO_REMOTE, _State.LISTEN, 0, len(file.listener.waiting), inode))
-        elif file.connection is not None:
-            owned[file.connection] = None
-            rows.append(_connection_row(file.connection, file.family, inode))
-    # A connection has no socket before `accept` or after `close`.
-    for connection in thread.machine.stack.connections():
-        if connection not in owned:
-            address_family = socket.AF_INET6 if ":" in connection.local.address else socket.AF_INET
-            rows.append(_connection_row(connection, address_family, _NO_INODE))
-    return _format_table([row for row in rows if row.state is not _State.CLOSE], family)
+    def format_tcp_table(self, family: int) -> str:
+        """Return `/proc/net/tcp` or `/proc/net/tcp6`."""
+        rows = []
+        owned: dict[Connection, None] = {}
+        for file, inode in self._simulated_files().items():
+            if not isinstance(file, StreamSocket):
+                continue
+            if file.listener is not None:
+                rows.append(
+                    _Row(file.family, file.local, _NO_REMOTE, _State.LISTEN, 0, len(file.listener.waiting), inode)
+                )
+            elif file.connection is not None:
+                owned[file.connection] = None
+                rows.append(_connection_row(file.connection, file.family, inode))
+        # A connection has no socket before `accept` or after `close`.
+        for connection in self.stack.connections():
+            if connection not in owned:
+                address_family = socket.AF_INET6 if ":" in connection.local.address else socket.AF_INET
+                rows.append(_connection_row(connection, address_family, _NO_INODE))
+        return _format_table([row for row in rows if row.state is not _State.CLOSE], family)
+
+    def format_udp_table(self, family: int) -> str:
+        """Return `/proc/net/udp` or `/proc/net/udp6`."""
+        rows = []
+        for file, inode in self._simulated_files().items():
+            if isinstance(file, DatagramSocket) and file.local.port:
+                port = file.port()
+                state = _State.CLOSE if port.remote is None else _State.ESTABLISHED
+                rows.append(
+                    _Row(file.family, file.local, port.remote or _NO_REMOTE, state, 0, port.queued_bytes(), inode)
+                )
+        return _format_table(rows, family)
+
+    def format_unix_table(self) -> str:
+        """Return `/proc/net/unix`, without the sockets that back virtual files. Linux shows a zero byte as `@`."""
+        lines = [f"{_UNIX_COLUMNS}\n"]
+        for link, (owner, descriptor, inode) in self._open_sockets().items():
+            if link in self.virtual_files.by_link:
+                continue
+            with guest_socket(owner, descriptor) as sock:
+                kind = sock.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE)
+                flags = _UNIX_LISTENER_FLAG if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN) else 0
+                state = _UNIX_CONNECTED if _is_connected(sock) else _UNIX_UNCONNECTED
+                path = self.guest_name(sock.getsockname()).replace(b"\0", b"@").decode(errors="replace")
+            lines.append(
+                f"{0:016}: 00000002 00000000 {flags:08X} {kind:04X} {state:02X} {inode:5} {path}".rstrip() + "\n"
+            )
+        return "".join(lines)
 
 
 def _connection_row(connection: Connection, family: int, inode: int) -> _Row:
@@ -143,17 +183,6 @@ def _state_of(connection: Connection) -> _State:
     if connection.fin_received:
         return _State.TIME_WAIT if connection.is_fin_acknowledged else _State.CLOSING
     return _State.FIN_WAIT2 if connection.is_fin_acknowledged else _State.FIN_WAIT1
-
-
-def format_udp_table(thread: Thread, family: int) -> str:
-    """Return `/proc/net/udp` or `/proc/net/udp6`."""
-    rows = []
-    for file, inode in _simulated_files(thread).items():
-        if isinstance(file, DatagramSocket) and file.local.port:
-            port = file.port()
-            state = _State.CLOSE if port.remote is None else _State.ESTABLISHED
-            rows.append(_Row(file.family, file.local, port.remote or _NO_REMOTE, state, 0, port.queued_bytes(), inode))
-    return _format_table(rows, family)
 
 
 def _format_table(rows: list[_Row], family: int) -> str:
@@ -177,34 +206,9 @@ def _format_endpoint(endpoint: Endpoint, family: int) -> str:
     return "".join(f"{word:08X}" for (word,) in words) + f":{endpoint.port:04X}"
 
 
-def format_unix_table(thread: Thread) -> str:
-    """Return `/proc/net/unix`, without the sockets that back virtual files."""
-    lines = [f"{_UNIX_COLUMNS}\n"]
-    for link, (owner, descriptor, inode) in _open_sockets(thread).items():
-        if link in thread.machine.virtual_files.by_link:
-            continue
-        with guest_socket(owner, descriptor) as sock:
-            kind = sock.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE)
-            flags = _UNIX_LISTENER_FLAG if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN) else 0
-            state = _UNIX_CONNECTED if _is_connected(sock) else _UNIX_UNCONNECTED
-            path = _format_unix_name(thread, sock.getsockname())
-        lines.append(f"{0:016}: 00000002 00000000 {flags:08X} {kind:04X} {state:02X} {inode:5} {path}".rstrip() + "\n")
-    return "".join(lines)
-
-
 def _is_connected(sock: _socket.socket) -> bool:
     try:
         sock.getpeername()
     except OSError:
         return False
     return True
-
-
-def _format_unix_name(thread: Thread, real: str | bytes) -> str:
-    """Format a real path (str) or abstract name (bytes). Linux shows a zero byte as `@`."""
-    files = thread.machine.files
-    if isinstance(real, bytes):
-        name = real.removeprefix(files.abstract_prefix).replace(b"\0", b"@")
-    else:
-        name = os.fsencode(files.guest_path(real))
-    return name.decode(errors="replace")

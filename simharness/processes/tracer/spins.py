@@ -1,4 +1,4 @@
-"""Detect a thread that spins without system calls, so that the scheduler can put it to sleep.
+"""Detect a thread that spins without system calls, so that the dispatcher can put it to sleep.
 
 Threads are normally switched only at system calls, so a spinlock would hang its machine. A
 real-time timer therefore interrupts a thread that computes for long. If the thread is seen in the
@@ -15,6 +15,7 @@ from typing import Final
 
 from simharness.processes.tracer.abi.c_types import ULONG
 from simharness.processes.tracer.cycles import MAX_INCREMENT, CycleState, NoCycleError, Stepper, state_of
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.ptrace import CALL_STOP, INTERRUPT_STOP
 from simharness.processes.tracer.threads import Spin, Thread
 
@@ -39,16 +40,16 @@ _USER_TIME_CLOCK: Final = 1
 class SpinWatch:
     """Interrupts and examines the running thread if it has not stopped for a while.
 
-    The scheduler sets `resumed` while a thread runs. The first `tick` in that time sets
-    `is_watching`, and a later tick interrupts the thread. The scheduler passes the stop of a
+    The dispatcher sets `resumed` while a thread runs. The first `tick` in that time sets
+    `is_watching`, and a later tick interrupts the thread. The dispatcher passes the stop of a
     watched thread to `follow`, or calls `forget` if the thread has died. Both reset the watch.
     """
 
     def __init__(self) -> None:
         self.resumed: Thread | None = None
-        """The thread that the scheduler has resumed, until it stops."""
+        """The thread that the dispatcher has resumed, until it stops."""
         self.is_watching = False
-        """Whether a tick has seen that thread. The scheduler must then pass its stop to `follow`."""
+        """Whether a tick has seen that thread. The dispatcher must then pass its stop to `follow`."""
         self.address = 0
         """The instruction at which it was last interrupted, or 0."""
         self._has_interrupted = False
@@ -81,7 +82,7 @@ class SpinWatch:
         self.is_watching = False
         self._has_interrupted = False
 
-    def follow(self, thread: Thread, stop: int) -> int:
+    def follow(self, machine: Machine, thread: Thread, stop: int) -> int:
         """Run a watched thread until it stops by itself, and return that stop.
 
         If it spins, set `thread.spin` instead.
@@ -92,7 +93,7 @@ class SpinWatch:
             self.address = state.address
             # Most computations never repeat a state, and so are never stepped.
             if state in seen_states and not self._backoff_ns:
-                stop = self._search_for_cycle(thread)
+                stop = self._search_for_cycle(machine, thread)
                 if thread.spin or stop != INTERRUPT_STOP:
                     break
             seen_states[state] = None
@@ -107,7 +108,7 @@ class SpinWatch:
         self.forget()
         return stop
 
-    def _search_for_cycle(self, thread: Thread) -> int:
+    def _search_for_cycle(self, machine: Machine, thread: Thread) -> int:
         """Set `thread.spin` if the thread is provably in a cycle. Return its latest stop."""
         start_ns = time.process_time_ns()
         stepper = Stepper(thread)
@@ -116,22 +117,21 @@ class SpinWatch:
             cycle = stepper.find_cycle()
             canonical_state = cycle.first_state()
             stepper.step(cycle.states.index(canonical_state) + 1)
-            _skip_rounds(thread, cycle.increments)
+            _skip_rounds(machine, thread, cycle.increments)
             thread.spin = Spin(len(cycle.states), canonical_state.address)
         if thread.spin:
-            return check_spin(thread, thread.spin)
+            return check_spin(machine, thread, thread.spin)
         self._backoff_ns = min(_BACKOFF_FACTOR * (time.process_time_ns() - start_ns), _MAX_BACKOFF_NS)
         return stepper.stop
 
 
-def _skip_rounds(thread: Thread, increments: dict[int, int]) -> None:
+def _skip_rounds(machine: Machine, thread: Thread, increments: dict[int, int]) -> None:
     """Fast-forward the loop's counters to the last round in which none exceeds a fixed limit.
 
     Their current values depend on real time, but the values in that round do not.
     """
     if not increments:
         return
-    machine = thread.machine
     limit = machine.counter_limit + _COUNTS_PER_SPIN
     values = {address: ULONG.read(thread, address) for address in increments}
     rounds = min((limit - values[address]) // increment for address, increment in increments.items())
@@ -142,7 +142,7 @@ def _skip_rounds(thread: Thread, increments: dict[int, int]) -> None:
         ULONG.store(thread, address, values[address] + rounds * increment)
 
 
-def check_spin(thread: Thread, spin: Spin) -> int:
+def check_spin(machine: Machine, thread: Thread, spin: Spin) -> int:
     """Step a thread through a round. Clear `thread.spin` if it has left its cycle. Return its stop.
 
     The thread starts in a state that does not depend on real time. So this needs no proof that the memory repeats.
@@ -154,7 +154,7 @@ def check_spin(thread: Thread, spin: Spin) -> int:
         stepper.step(spin.steps)
         if (state_of(thread), thread.extended_state()) == before:
             # It may hold a lock in a part of its cycle, so it must not always sleep at the same point.
-            stepper.step(thread.machine.order.randrange(spin.steps))
+            stepper.step(machine.order.randrange(spin.steps))
             thread.spin = spin._replace(sleeps=spin.sleeps + 1)
     return stepper.stop
 

@@ -6,18 +6,18 @@ Each runtime has a signal for that. It ends a Go program, so the run must not co
 import signal
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
 from simharness.processes.shared.process_protocol import StackDump
 from simharness.processes.shared.stack_dump import with_tasks
-from simharness.processes.tracer.calls import signals
+from simharness.processes.tracer import signals
+from simharness.processes.tracer.dispatcher import Dispatcher
 from simharness.processes.tracer.go_runtime import GO_SECTION
+from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.python_inspections import Inspections
 from simharness.processes.tracer.shared.guest_script import DUMP_ALL_THREADS
 from simharness.processes.tracer.symbols import has_section
 from simharness.processes.tracer.threads import Process, signal_bit
-
-if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
 
 _Runtime = Literal["go", "jvm", "python"]
 _SIGNALS: Final[dict[_Runtime, int]] = {
@@ -34,7 +34,7 @@ def describe_waits(process: Process) -> list[str]:
     return [f"{process.name} in {'a spin' if thread.spin else thread.call_name}" for thread in process.threads]
 
 
-def dump_stacks(machine: "Machine") -> tuple[StackDump, ...]:
+def dump_stacks(machine: Machine, dispatcher: Dispatcher, inspections: Inspections) -> tuple[StackDump, ...]:
     """Return a dump for each process of the peer's command. One that gives no stacks has its system calls instead."""
     processes = machine.outcome.processes()
     waits = {process: "".join(f"{line}\n" for line in describe_waits(process)) for process in processes}
@@ -43,9 +43,9 @@ def dump_stacks(machine: "Machine") -> tuple[StackDump, ...]:
     for process, runtime in runtimes.items():
         process.stack_dump = bytearray()
         signals.send(process.threads[0], _SIGNALS[runtime])
-    _run_until_written(machine, list(runtimes))
+    _run_until_written(dispatcher, machine.scheduler.now_ns, list(runtimes))
 
-    places = machine.python.inspections.inspect("end", [process for process in runtimes if process.is_warm])
+    places = inspections.inspect("end", [process for process in runtimes if process.is_warm])
     dumps = []
     for process in processes:
         if not process.stack_dump:
@@ -72,13 +72,12 @@ def _runtime_of(process: Process) -> _Runtime | None:
     return runtime
 
 
-def _run_until_written(machine: "Machine", processes: list[Process]) -> None:
+def _run_until_written(dispatcher: Dispatcher, start_ns: int, processes: list[Process]) -> None:
     """Run the machine alone, until each dump has begun and has stopped growing."""
-    start_ns = machine.scheduler.now_ns
     sizes: list[int] = []
     for step in range(1, _MAX_STEPS + 1):
         earlier_sizes = sizes
         sizes = [len(process.stack_dump or b"") for process in processes]
         if all(sizes) and sizes == earlier_sizes:
             return
-        machine.scheduler.run(start_ns + step * _STEP_NS)
+        dispatcher.run(start_ns + step * _STEP_NS)

@@ -9,14 +9,12 @@ identifies the thread to delay.
 """
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from simharness.processes.faults.delays import PROGRAM_STALLED, Stall
 from simharness.processes.shared.process_protocol import Statement, TurnStart
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.threads import Process, Thread
-
-if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
 
 _STATEMENT_NS: Final = 100_000
 """How long a thread sleeps after announcing a statement."""
@@ -47,7 +45,7 @@ class Statements:
     `wait_ns` and sleeps, repeatedly, until the result is 0.
     """
 
-    def __init__(self, machine: "Machine") -> None:
+    def __init__(self, machine: Machine) -> None:
         self._machine = machine
         self.is_watched = False
         self.of_turn: Statement | None = None

@@ -1,7 +1,7 @@
 """Generate the files in `/proc`, `/sys` and `/etc` that describe a simulated machine.
 
 The host's versions would leak its name, load and process ids into the run. So when a guest uses a
-path that matches `GENERATED`, `file_system.py` calls `real_path`. That function writes the
+path that matches `GENERATED`, `file_system.py` calls `SystemFiles.real_path`. That method writes the
 simulated contents into the peer's volatile (temporary) directory, and the guest's system call is
 redirected there.
 """
@@ -13,16 +13,24 @@ import re
 import socket
 import uuid
 from collections.abc import Callable
+from dataclasses import dataclass, field
 from pathlib import Path
+from random import Random
 from typing import Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.tracer import name_server, socket_tables
-from simharness.processes.tracer.calls.clocks import TICK_NS
-from simharness.processes.tracer.calls.identity import KERNEL_RELEASE, MEMORY_BYTES, OPEN_FILES, USER_ID
-from simharness.processes.tracer.shared.protocol import HOME
-from simharness.processes.tracer.threads import INIT_ID, Thread
+from simharness.processes.tracer import name_server
+from simharness.processes.tracer.processes import Processes
+from simharness.processes.tracer.shared.peer_disk import PeerDisk
+from simharness.processes.tracer.shared.protocol import HOME, Boot
+from simharness.processes.tracer.socket_tables import SocketTables
+from simharness.processes.tracer.threads import INIT_ID, USER_ID, Scheduler, Thread
+from simharness.processes.tracer.timers import TICK_NS
 
+MEMORY_BYTES: Final = 8 << 30
+STACK_BYTES: Final = 8 << 20
+OPEN_FILES: Final = 65_536
+KERNEL_RELEASE: Final = "6.0.0"
 GENERATED: Final = re.compile(
     r"/(proc|sys|etc/(hosts|hostname|passwd|group|resolv\.conf|nsswitch\.conf|machine-id|timezone|localtime|host\.conf|gai\.conf|mtab))"
     r"(/|$)"
@@ -64,40 +72,37 @@ _CONSTANT_FILES: Final = {
 }
 
 
-def _machine_id(thread: Thread, salt: object = "") -> uuid.UUID:
-    return uuid.UUID(bytes=hashlib.sha256(f"{thread.machine.start.peer}{salt}".encode()).digest()[:16])
+def _machine_id(files: "SystemFiles", salt: object = "") -> uuid.UUID:
+    return uuid.UUID(bytes=hashlib.sha256(f"{files.start.peer}{salt}".encode()).digest()[:16])
 
 
-def _processor_times(thread: Thread) -> str:
-    boot_s = (thread.machine.wall_ns() - thread.machine.scheduler.now_ns) // 1_000_000_000
+def _processor_times(files: "SystemFiles") -> str:
+    boot_s = (files.scheduler.wall_ns() - files.scheduler.now_ns) // 1_000_000_000
     return "".join(f"cpu{number}{' 0' * 10}\n" for number in (" ", 0)) + f"btime {boot_s}\n"
 
 
-_MACHINE_FILES: Final[dict[str, Callable[[Thread], str]]] = {
-    "/etc/hosts": lambda thread: f"127.0.0.1 localhost\n{thread.machine.stack.address} {thread.machine.start.peer}\n",
-    "/etc/hostname": lambda thread: f"{thread.machine.start.peer}\n",
-    "/etc/machine-id": lambda thread: f"{_machine_id(thread).hex}\n",
-    "/proc/net/tcp": lambda thread: socket_tables.format_tcp_table(thread, socket.AF_INET),
-    "/proc/net/tcp6": lambda thread: socket_tables.format_tcp_table(thread, socket.AF_INET6),
-    "/proc/net/udp": lambda thread: socket_tables.format_udp_table(thread, socket.AF_INET),
-    "/proc/net/udp6": lambda thread: socket_tables.format_udp_table(thread, socket.AF_INET6),
-    "/proc/net/unix": socket_tables.format_unix_table,
+_MACHINE_FILES: Final[dict[str, Callable[["SystemFiles"], str]]] = {
+    "/etc/hosts": lambda files: f"127.0.0.1 localhost\n{files.address} {files.start.peer}\n",
+    "/etc/hostname": lambda files: f"{files.start.peer}\n",
+    "/etc/machine-id": lambda files: f"{_machine_id(files).hex}\n",
+    "/proc/net/tcp": lambda files: files.sockets.format_tcp_table(socket.AF_INET),
+    "/proc/net/tcp6": lambda files: files.sockets.format_tcp_table(socket.AF_INET6),
+    "/proc/net/udp": lambda files: files.sockets.format_udp_table(socket.AF_INET),
+    "/proc/net/udp6": lambda files: files.sockets.format_udp_table(socket.AF_INET6),
+    "/proc/net/unix": lambda files: files.sockets.format_unix_table(),
     "/proc/stat": _processor_times,
-    "/proc/uptime": lambda thread: f"{thread.machine.scheduler.now_ns // 1_000_000_000}.00 0.00\n",
-    "/proc/sys/kernel/hostname": lambda thread: f"{thread.machine.start.peer}\n",
-    "/proc/sys/kernel/random/boot_id": lambda thread: f"{_machine_id(thread, thread.machine.start.boot_ns)}\n",
-    "/proc/sys/kernel/random/uuid": lambda thread: (
-        f"{uuid.UUID(bytes=thread.machine.random.randbytes(16), version=4)}\n"
-    ),
+    "/proc/uptime": lambda files: f"{files.scheduler.now_ns // 1_000_000_000}.00 0.00\n",
+    "/proc/sys/kernel/hostname": lambda files: f"{files.start.peer}\n",
+    "/proc/sys/kernel/random/boot_id": lambda files: f"{_machine_id(files, files.start.boot_ns)}\n",
+    "/proc/sys/kernel/random/uuid": lambda files: f"{uuid.UUID(bytes=files.random.randbytes(16), version=4)}\n",
 }
 
 
 def _process_files(target: Thread, pid: int) -> dict[str, str]:
     """Return the contents of the files in `/proc/PID`, by name. See `proc(5)` for the formats."""
     process = target.process
-    virtual_id = target.machine.processes.virtual_id
     name = os.fsdecode(process.read_file(f"task/{target.tid}/comm").rstrip())
-    parent = virtual_id(process.parent.pid) if process.parent else INIT_ID
+    parent = process.parent.id if process.parent else INIT_ID
     state = "R" if target.wait is None else "S"
     group = process.group
     session = process.session
@@ -105,7 +110,7 @@ def _process_files(target: Thread, pid: int) -> dict[str, str]:
     status = {
         "Name": name,
         "State": state,
-        "Tgid": virtual_id(process.pid),
+        "Tgid": process.id,
         "Pid": pid,
         "PPid": parent,
         "TracerPid": 0,
@@ -155,89 +160,95 @@ def is_same_on_all_machines(path: str) -> bool:
     return not any(f"{known}/".startswith(f"{path.rstrip('/')}/") for known in _MACHINE_FILES)
 
 
-def real_path(thread: Thread, path: str) -> str:
-    """Return the real file for a path that `GENERATED` matches.
+@dataclass(frozen=True)
+class SystemFiles:
+    """The generated files of one machine, and the state that they describe."""
 
-    Raises:
-        OSError: ENOENT.
-    """
-    machine = thread.machine
-    real = Path(f"{machine.disk.volatile}{path}")
-    if match := _PROCESS_PATH.fullmatch(path):
-        return _real_process_path(thread, match)
-    if path in _CONSTANT_FILES or path in _MACHINE_FILES:
-        _write_file(thread, real, _CONSTANT_FILES.get(path) or _MACHINE_FILES[path](thread))
-    elif path == "/proc":
-        _update_id_directories(
-            thread, real, [machine.processes.virtual_id(process.pid) for process in machine.processes.alive]
-        )
-    elif any(known.startswith(f"{path}/") for known in (*_CONSTANT_FILES, *_MACHINE_FILES)):
-        _make_directory(thread, real)
-    else:
-        raise failure(errno.ENOENT)
-    return str(real)
+    start: Boot
+    address: str
+    random: Random
+    disk: PeerDisk
+    scheduler: Scheduler
+    processes: Processes
+    sockets: SocketTables
+    written: dict[str, str] = field(default_factory=dict)
+    """The latest contents, by real path."""
 
+    def real_path(self, thread: Thread, path: str) -> str:
+        """Return the real file for a path that `GENERATED` matches.
 
-def _real_process_path(thread: Thread, match: re.Match[str]) -> str:
-    """Implement `real_path` for a path below `/proc/PID`."""
-    processes = thread.machine.processes
-    name = match["name"]
-    if match["owner"] == "self":
-        pid = processes.virtual_id(thread.process.pid)
-    elif match["owner"] == "thread-self":
-        pid = processes.virtual_id(thread.tid)
-    else:
-        pid = int(match["owner"])
-    target_id = int(match["tid"]) if match["tid"] else pid
-    try:
-        target = processes.thread(target_id)
-    except ProcessLookupError:
-        raise failure(errno.ENOENT) from None
-    warm_exec = target.process.warm_exec
-    replaced_files = warm_exec.process_files() if warm_exec else {}
-    if _PASSED_THROUGH.match(name) and name not in replaced_files:
-        return f"/proc/{target.tid}/{name}"
-    if name == "net" or name.startswith("net/"):
-        return real_path(thread, f"/proc/{name}")
-    real = Path(f"{thread.machine.disk.volatile}/proc/{pid}{match['task'] or ''}/{name}")
-    if name == "task":
-        _update_id_directories(thread, real, [processes.virtual_id(other.tid) for other in target.process.threads])
-    elif not name:
-        _make_directory(thread, real)
-    elif name == "smaps":
-        _write_file(thread, real, _format_smaps(target))
-    elif (text := (_process_files(target, target_id) | replaced_files).get(name)) is not None:
-        _write_file(thread, real, text)
-    else:
-        raise failure(errno.ENOENT)
-    return str(real)
+        Raises:
+            OSError: ENOENT.
+        """
+        real = Path(f"{self.disk.volatile}{path}")
+        if match := _PROCESS_PATH.fullmatch(path):
+            return self._real_process_path(thread, match)
+        if path in _CONSTANT_FILES or path in _MACHINE_FILES:
+            self._write_file(real, _CONSTANT_FILES.get(path) or _MACHINE_FILES[path](self))
+        elif path == "/proc":
+            self._update_id_directories(real, [process.id for process in self.processes.alive])
+        elif any(known.startswith(f"{path}/") for known in (*_CONSTANT_FILES, *_MACHINE_FILES)):
+            self._make_directory(real)
+        else:
+            raise failure(errno.ENOENT)
+        return str(real)
 
+    def _real_process_path(self, thread: Thread, match: re.Match[str]) -> str:
+        """Implement `real_path` for a path below `/proc/PID`."""
+        processes = self.processes
+        name = match["name"]
+        if match["owner"] == "self":
+            pid = thread.process.id
+        elif match["owner"] == "thread-self":
+            pid = processes.virtual_id(thread.tid)
+        else:
+            pid = int(match["owner"])
+        target_id = int(match["tid"]) if match["tid"] else pid
+        try:
+            target = processes.thread(target_id)
+        except ProcessLookupError:
+            raise failure(errno.ENOENT) from None
+        warm_exec = target.process.warm_exec
+        replaced_files = warm_exec.process_files() if warm_exec else {}
+        if _PASSED_THROUGH.match(name) and name not in replaced_files:
+            return f"/proc/{target.tid}/{name}"
+        if name == "net" or name.startswith("net/"):
+            return self.real_path(thread, f"/proc/{name}")
+        real = Path(f"{self.disk.volatile}/proc/{pid}{match['task'] or ''}/{name}")
+        if name == "task":
+            self._update_id_directories(real, [processes.virtual_id(other.tid) for other in target.process.threads])
+        elif not name:
+            self._make_directory(real)
+        elif name == "smaps":
+            self._write_file(real, _format_smaps(target))
+        elif (text := (_process_files(target, target_id) | replaced_files).get(name)) is not None:
+            self._write_file(real, text)
+        else:
+            raise failure(errno.ENOENT)
+        return str(real)
 
-def _make_directory(thread: Thread, path: Path) -> None:
-    if not path.exists():
-        _make_directory(thread, path.parent)
-        path.mkdir()
-        thread.machine.disk.note_created(str(path), thread.machine.wall_ns())
+    def _make_directory(self, path: Path) -> None:
+        if not path.exists():
+            self._make_directory(path.parent)
+            path.mkdir()
+            self.disk.note_created(str(path), self.scheduler.wall_ns())
 
+    def _write_file(self, path: Path, text: str) -> None:
+        if self.written.get(str(path)) == text:  # Redis reads /proc/self/stat ten times a second
+            return
+        self.written[str(path)] = text
+        is_new = not path.exists()
+        self._make_directory(path.parent)
+        path.write_bytes(os.fsencode(text))
+        if is_new:
+            self.disk.note_created(str(path), self.scheduler.wall_ns())
 
-def _write_file(thread: Thread, path: Path, text: str) -> None:
-    written = thread.machine.files.generated
-    if written.get(str(path)) == text:  # Redis reads /proc/self/stat ten times a second
-        return
-    written[str(path)] = text
-    is_new = not path.exists()
-    _make_directory(thread, path.parent)
-    path.write_bytes(os.fsencode(text))
-    if is_new:
-        thread.machine.disk.note_created(str(path), thread.machine.wall_ns())
-
-
-def _update_id_directories(thread: Thread, directory: Path, virtual_ids: list[int]) -> None:
-    """Give `directory` one subdirectory for each process or thread id, and remove stale ids."""
-    _make_directory(thread, directory)
-    for entry in sorted(directory.iterdir()):
-        if entry.name.isdigit() and int(entry.name) not in virtual_ids:
-            # Move it away instead of deleting it, because a guest may still have it open.
-            entry.rename(thread.machine.disk.volatile / f"{directory.name}-{entry.name}")
-    for number in virtual_ids:
-        _make_directory(thread, directory / str(number))
+    def _update_id_directories(self, directory: Path, virtual_ids: list[int]) -> None:
+        """Give `directory` one subdirectory for each process or thread id, and remove stale ids."""
+        self._make_directory(directory)
+        for entry in sorted(directory.iterdir()):
+            if entry.name.isdigit() and int(entry.name) not in virtual_ids:
+                # Move it away instead of deleting it, because a guest may still have it open.
+                entry.rename(self.disk.volatile / f"{directory.name}-{entry.name}")
+        for number in virtual_ids:
+            self._make_directory(directory / str(number))

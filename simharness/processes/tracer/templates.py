@@ -10,7 +10,7 @@ from simharness.processes.tracer.abi.fcntl import F_SETFD
 from simharness.processes.tracer.calls.processes import fork_template
 from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.ptrace import ThreadEndedError
-from simharness.processes.tracer.shared.protocol import Template
+from simharness.processes.tracer.shared.protocol import Template, UnsharedImport
 from simharness.processes.tracer.snapshots.guest_calls import call_in
 from simharness.processes.tracer.snapshots.open_files import send_descriptors
 from simharness.processes.tracer.snapshots.parking import park, prepare_to_park, unpark
@@ -26,9 +26,11 @@ class ReadyTemplate:
     followed by `copy_into` or `copy_over`, which parks the template again.
     """
 
-    def __init__(self, thread: Thread) -> None:
+    def __init__(self, machine: Machine, thread: Thread, unshared: tuple[UnsharedImport, ...]) -> None:
+        self.machine = machine
         self._thread = thread
-        self.machine = thread.machine
+        self.unshared = unshared
+        """The imports that the template has given up."""
         self._registers_at_fork: list[int] = thread.registers[:]
         self._owner_pid = os.getpid()
         prepare_to_park(thread)
@@ -61,13 +63,13 @@ class ReadyTemplate:
         process.group = process.session = INIT_ID
         return process
 
-    def copy_over(self, thread: Thread) -> None:
+    def copy_over(self, machine: Machine, thread: Thread) -> None:
         """Replace a program that `execve` has just loaded with a fork, which gets its standard streams and its umask."""
         process = thread.process
         status = process.read_file("status")
         umask = int(status.partition(b"\nUmask:")[2].split()[0], 8)
         streams = [process.copy_descriptor(number) for number in STANDARD_STREAMS]
-        self._fork(thread.machine, thread)
+        self._fork(machine, thread)
         process.call_address = self._thread.process.call_address
         process.vdso_address = self._thread.process.vdso_address
         process.stalls_itself = self._thread.process.stalls_itself
@@ -87,7 +89,7 @@ class ReadyTemplate:
     def _fork(self, machine: Machine, replaced: Thread | None = None) -> Thread:
         self._thread.rewind(self._registers_at_fork)
         os.sched_setaffinity(self._thread.tid, os.sched_getaffinity(0))
-        child = fork_template(self._thread, machine, replaced)
+        child = fork_template(machine, self._thread, replaced)
         park(self._thread)
         return child
 

@@ -57,7 +57,7 @@ class TurnWatchdog:
             self.stuck_location = _describe_stuck_thread(thread, thread.spin.address)
             self._take_events(machine)
             self.is_stuck_in_spin = True
-        self.stuck_location += location_in(machine.python.stack_reader.stack_dump)
+        self.stuck_location += location_in(machine.stack_reader.stack_dump)
 
     def _take_events(self, machine: Machine) -> None:
         machine.log.finish_lines()
@@ -94,8 +94,8 @@ class TurnWatchdog:
             self.stuck_location = _describe_stuck_thread(thread, self._spin_watch.address) if thread else "the tracer"
             self._take_events(machine)
             self._running_machine = machine
-        if thread and thread.process.is_warm and not machine.python.stack_reader.is_stack_asked:
-            machine.python.stack_reader.ask_for_stack(thread)
+        if thread and thread.process.is_warm and not machine.stack_reader.is_stack_asked:
+            machine.stack_reader.ask_for_stack(thread)
             return  # If the thread does not answer, the next call kills it.
         for process in machine.processes.alive:
             with suppress(OSError):

@@ -6,7 +6,7 @@ call as usual. If the new process passes three checks, a copy of the template th
 before its first instruction (`ReadyTemplate.copy_over`):
 
 1. The engine has found the program in the launcher's arguments, and has read its source (`Boot.children`).
-2. `describe` finds that the process has inherited nothing that a copy would lack.
+2. `_describe` finds that the process has inherited nothing that a copy would lack.
 3. The copy finds that no import of the template has read a variable that is new or changed. Otherwise it repeats the `execve`.
 
 The process keeps its virtual id, parent, session, limits and timers, because the tracer holds those.
@@ -17,6 +17,7 @@ import posixpath
 import signal
 from typing import Final
 
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.shared.installed import is_this_python
 from simharness.processes.tracer.shared.protocol import IMPLIED_OPTIONS, PythonChild, WarmExec
 from simharness.processes.tracer.threads import Thread, signal_bit
@@ -28,15 +29,26 @@ _MAY_BE_IGNORED: Final = sum(map(signal_bit, (signal.SIGPIPE, signal.SIGXFSZ, 32
 """Python ignores the first two signals anyway. glibc reserves the others, and ignores them in `posix_spawn`."""
 
 
-def describe(thread: Thread, path: str) -> WarmExec | None:
+def start_if_possible(machine: Machine, thread: Thread, path: str) -> None:
+    """Replace the program that `execve` has just loaded from `path` with a copy of the template, if that can run it."""
+    wanted = None if thread.process.is_debug_command else _describe(machine, thread, path)
+    if wanted is not None and machine.shared.copy_template_over(machine, thread):
+        thread.process.warm_exec = wanted
+
+
+def _describe(machine: Machine, thread: Thread, path: str) -> WarmExec | None:
     """Describe the program that `execve` has just loaded from `path`, or return None if it needs a cold start."""
-    start = thread.machine.start
-    if not start.children or not is_this_python(path) or thread.process in thread.machine.python.imports.cold_starts:
+    start = machine.start
+    if not start.children or not is_this_python(path) or thread.process.needs_cold_start:
         return None
     command = _read_strings(thread, "cmdline")
     child = next((child for child in start.children if _runs(command, child)), None)
     # Python finds its virtual environment from its first argument.
-    if child is None or command[0] not in {path, posixpath.basename(path)} or not _inherits_only_streams(thread):
+    if (
+        child is None
+        or command[0] not in {path, posixpath.basename(path)}
+        or not _inherits_only_streams(machine, thread)
+    ):
         return None
 
     env = {name: value for name, _, value in (entry.partition("=") for entry in _read_strings(thread, "environ"))}
@@ -59,10 +71,9 @@ def _runs(command: list[str], child: PythonChild) -> bool:
     return tuple(arguments) == child.words
 
 
-def _inherits_only_streams(thread: Thread) -> bool:
+def _inherits_only_streams(machine: Machine, thread: Thread) -> bool:
     """Return whether a process has no other descriptors, no locks, and the template's directory and signal state."""
     process = thread.process
-    machine = thread.machine
     descriptors = sorted(map(int, sorted(os.listdir(f"/proc/{process.pid}/fd"))))  # noqa: PTH208  # we need only names
     if tuple(descriptors) != STANDARD_STREAMS or process in machine.sigio_owners:
         return False

@@ -13,7 +13,7 @@ import pytest
 from simharness.processes.containment.call_numbers import numbers_on
 from simharness.processes.tracer import (
     abi,
-    machine,  # noqa: F401  # `machine` registers the handlers
+    dispatcher,  # noqa: F401  # `dispatcher` registers the handlers
 )
 from simharness.processes.tracer.abi import aarch64, c_types, native, socket_names, x86_64
 from simharness.processes.tracer.abi.c_types import INT, Struct

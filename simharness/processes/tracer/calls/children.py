@@ -17,46 +17,18 @@ from simharness.processes.tracer.abi.resource import Rusage
 from simharness.processes.tracer.abi.siginfo import SA_NOCLDWAIT, SigAction, SigInfo
 from simharness.processes.tracer.abi.wait import WALL, WCLONE, WNOTHREAD
 from simharness.processes.tracer.call_results import RUN_FREE
-from simharness.processes.tracer.calls import signals
-from simharness.processes.tracer.calls.handler import HandlerResult, handles
-from simharness.processes.tracer.calls.identity import USER_ID
-from simharness.processes.tracer.threads import INIT_ID, Blocking, Process, Thread, signal_bit
+from simharness.processes.tracer.calls.handler import handles
+from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.processes import exit_info
+from simharness.processes.tracer.threads import INIT_ID, Blocking, HandlerResult, Process, Thread
 
 _ANY_CHILD: Final = -1
 _WAIT4_OPTIONS: Final = os.WNOHANG | os.WUNTRACED | os.WCONTINUED | WNOTHREAD | WALL | WCLONE
 _WAITID_OPTIONS: Final = _WAIT4_OPTIONS | os.WEXITED | os.WNOWAIT
 
 
-def tell_parent(child: Process) -> bool:
-    """Signal the parent that `child` has exited. Return whether the child becomes a zombie.
-
-    As on Linux, it does not if the parent ignores SIGCHLD or has set SA_NOCLDWAIT.
-    """
-    parent = child.parent
-    if parent is None:
-        return False
-    sends_sigchld = child.exit_signal == signal.SIGCHLD
-    if sends_sigchld and parent.threads[0].signal_masks().ignored & signal_bit(signal.SIGCHLD):
-        return False
-    if 0 < child.exit_signal < signal.NSIG:
-        signals.send(parent.threads[0], child.exit_signal, signals.disguised(_exit_info(child, child.exit_signal)))
-    return not (sends_sigchld and parent.declines_zombies)
-
-
-def _exit_info(child: Process, signal_number: int) -> SigInfo:
-    status = child.status
-    assert status is not None
-    if os.WIFEXITED(status):
-        code = os.CLD_EXITED
-        value = os.WEXITSTATUS(status)
-    else:
-        code = os.CLD_DUMPED if os.WCOREDUMP(status) else os.CLD_KILLED
-        value = os.WTERMSIG(status)
-    return SigInfo(signo=signal_number, errno=0, code=code, pid=child.id, uid=USER_ID, status=value, utime=0, stime=0)
-
-
 @handles("rt_sigaction")
-def _sigaction(thread: Thread, number: Int, action: int) -> HandlerResult:
+def _sigaction(_machine: Machine, thread: Thread, number: Int, action: int) -> HandlerResult:
     """Track SA_NOCLDWAIT, which `/proc` does not show. Only calls for SIGCHLD reach the tracer."""
     if number == signal.SIGCHLD and action:
         thread.process.declines_zombies = bool(SigAction.read(thread, action).flags & SA_NOCLDWAIT)
@@ -76,13 +48,13 @@ def _is_selected(child: Process, parent: Process, id_type: int, wanted_id: int, 
     return child.group == wanted_group
 
 
-def _collect_zombie(thread: Thread, id_type: int, wanted_id: int, options: int) -> Process | None:
+def _collect_zombie(machine: Machine, thread: Thread, id_type: int, wanted_id: int, options: int) -> Process | None:
     """Return the oldest matching zombie, if any, and reap it unless WNOWAIT is set.
 
     Raises:
         OSError: ECHILD if there is no matching child to wait for.
     """
-    processes = thread.machine.processes
+    processes = machine.processes
     caller = thread.process
     candidates = list(processes.alive)
     if options & os.WEXITED:
@@ -101,16 +73,16 @@ def _collect_zombie(thread: Thread, id_type: int, wanted_id: int, options: int) 
     return zombie
 
 
-def _retry_after_next_exit(thread: Thread) -> Blocking:
+def _retry_after_next_exit(machine: Machine, thread: Thread) -> Blocking:
     """Block until any process on the machine exits, then restart the call."""
-    processes = thread.machine.processes
+    processes = machine.processes
     exits_so_far = processes.ends
     thread.interrupt(ERESTARTSYS)
     return thread.wait_to_restart((), None, lambda: processes.ends != exits_so_far)
 
 
 @handles("wait4")
-def _wait4(thread: Thread, pid: Int, status_at: int, options: Int, usage_at: int) -> HandlerResult:
+def _wait4(machine: Machine, thread: Thread, pid: Int, status_at: int, options: Int, usage_at: int) -> HandlerResult:
     if as_uint(options) & ~_WAIT4_OPTIONS:
         raise failure(errno.EINVAL)
     if pid == _ANY_CHILD:
@@ -119,9 +91,9 @@ def _wait4(thread: Thread, pid: Int, status_at: int, options: Int, usage_at: int
         id_type = os.P_PID
     else:
         id_type = os.P_PGID
-    child = _collect_zombie(thread, id_type, abs(pid), options | os.WEXITED)
+    child = _collect_zombie(machine, thread, id_type, abs(pid), options | os.WEXITED)
     if child is None:
-        return 0 if options & os.WNOHANG else _retry_after_next_exit(thread)
+        return 0 if options & os.WNOHANG else _retry_after_next_exit(machine, thread)
     assert child.status is not None
     INT.store(thread, status_at, child.status)
     Rusage().store(thread, usage_at)
@@ -129,52 +101,54 @@ def _wait4(thread: Thread, pid: Int, status_at: int, options: Int, usage_at: int
 
 
 @handles("waitid")
-def _waitid(thread: Thread, id_type: Int, pid: Int, info_at: int, options: Int, usage_at: int) -> HandlerResult:
+def _waitid(
+    machine: Machine, thread: Thread, id_type: Int, pid: Int, info_at: int, options: Int, usage_at: int
+) -> HandlerResult:
     is_id_valid = id_type == os.P_ALL or (id_type == os.P_PID and pid > 0) or (id_type == os.P_PGID and pid >= 0)
     has_unknown_options = as_uint(options) & ~_WAITID_OPTIONS
     wanted_changes = options & (os.WEXITED | os.WSTOPPED | os.WCONTINUED)
     if has_unknown_options or not wanted_changes or not is_id_valid:
         raise failure(errno.EINVAL)
-    child = _collect_zombie(thread, id_type, pid, options)
+    child = _collect_zombie(machine, thread, id_type, pid, options)
     if child is None and not options & os.WNOHANG:
-        return _retry_after_next_exit(thread)
+        return _retry_after_next_exit(machine, thread)
     # A zeroed struct tells the caller that no child has exited yet.
-    info = SigInfo.unpack(b"") if child is None else _exit_info(child, signal.SIGCHLD)
+    info = SigInfo.unpack(b"") if child is None else exit_info(child, signal.SIGCHLD)
     info.store(thread, info_at)
     Rusage().store(thread, usage_at)
     return 0
 
 
 @handles("getppid")
-def _getppid(thread: Thread) -> HandlerResult:
+def _getppid(_machine: Machine, thread: Thread) -> HandlerResult:
     parent = thread.process.parent
     return INIT_ID if parent is None else parent.id
 
 
 @handles("getpgrp")
-def _getpgrp(thread: Thread) -> HandlerResult:
+def _getpgrp(_machine: Machine, thread: Thread) -> HandlerResult:
     return thread.process.group
 
 
 @handles("getpgid", "getsid")
-def _get_group_or_session(thread: Thread, pid: Int) -> HandlerResult:
-    process = thread.machine.processes.process(pid) if pid else thread.process
+def _get_group_or_session(machine: Machine, thread: Thread, pid: Int) -> HandlerResult:
+    process = machine.processes.process(pid) if pid else thread.process
     return process.session if thread.call_name == "getsid" else process.group
 
 
 @handles("setsid")
-def _setsid(thread: Thread) -> HandlerResult:
+def _setsid(machine: Machine, thread: Thread) -> HandlerResult:
     process = thread.process
-    if thread.machine.processes.members(process.id):
+    if machine.processes.members(process.id):
         raise failure(errno.EPERM)
     process.session = process.group = process.id
     return process.id
 
 
 @handles("setpgid")
-def _setpgid(thread: Thread, pid: Int, group: Int) -> HandlerResult:
+def _setpgid(machine: Machine, thread: Thread, pid: Int, group: Int) -> HandlerResult:
     """Move the caller or one of its children to a group, with the checks of `setpgid(2)`."""
-    processes = thread.machine.processes
+    processes = machine.processes
     caller = thread.process
     if group < 0:
         raise failure(errno.EINVAL)

@@ -62,10 +62,11 @@ from simharness.processes.tracer.abi.socket import (
     MMsgHdr,
     MsgHdr,
 )
-from simharness.processes.tracer.call_results import DONE, RESTART, RUN, RUN_FREE, CallAction
+from simharness.processes.tracer.call_results import DONE, RESTART, RUN, RUN_FREE, CallAction, NotSimulatedCallError
 from simharness.processes.tracer.calls import signals, sockets
-from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
-from simharness.processes.tracer.threads import Blocking, Thread, Wait, Waiting, Woken
+from simharness.processes.tracer.calls.handler import handles
+from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.threads import Blocking, HandlerResult, Thread, Wait, Waiting, Woken
 from simharness.processes.tracer.virtual_files import guest_socket, link_of
 from simharness.processes.tracer.volumes import LOCK_POLL_NS
 
@@ -113,44 +114,48 @@ def _total_size(buffers: Buffers) -> int:
 
 
 @handles("read")
-def _read(thread: Thread, descriptor: Int, address: int, size: int) -> HandlerResult:
-    return _receive(thread, descriptor, ((address, size),))
+def _read(machine: Machine, thread: Thread, descriptor: Int, address: int, size: int) -> HandlerResult:
+    return _receive(machine, thread, descriptor, ((address, size),))
 
 
 @handles("readv")
-def _readv(thread: Thread, descriptor: Int, address: int, count: Int) -> HandlerResult:
-    return _receive(thread, descriptor, _read_iovecs(thread, address, count))
+def _readv(machine: Machine, thread: Thread, descriptor: Int, address: int, count: Int) -> HandlerResult:
+    return _receive(machine, thread, descriptor, _read_iovecs(thread, address, count))
 
 
 @handles("pread64", "preadv")
-def _pread(thread: Thread, descriptor: Int, address: int, size: int) -> HandlerResult:
+def _pread(machine: Machine, thread: Thread, descriptor: Int, address: int, size: int) -> HandlerResult:
     link = link_of(thread, descriptor)
     if link in _RANDOM_DEVICES:
         read_handler = _read if thread.call_name == "pread64" else _readv
-        return read_handler(thread, descriptor, address, size)
-    return RUN if thread.machine.files.is_private(link) else RUN_FREE
+        return read_handler(machine, thread, descriptor, address, size)
+    return RUN if machine.files.is_private(link) else RUN_FREE
 
 
 @handles("recvfrom")
 def _recvfrom(
-    thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name_at: int, length_at: int
+    machine: Machine, thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name_at: int, length_at: int
 ) -> HandlerResult:
-    return _receive(thread, descriptor, ((address, size),), flags, sockets.Sender(name_at, length_at))
+    return _receive(machine, thread, descriptor, ((address, size),), flags, sockets.Sender(name_at, length_at))
 
 
 @handles("recvmsg")
-def _recvmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> HandlerResult:
+def _recvmsg(machine: Machine, thread: Thread, descriptor: Int, message: int, flags: Int) -> HandlerResult:
     header = MsgHdr.read(thread, message)
     sender = sockets.Sender(header.name, message + _NAME_LENGTH_OFFSET, message)
-    return _receive(thread, descriptor, _read_iovecs(thread, header.iov, header.iovlen), flags, sender)
+    return _receive(machine, thread, descriptor, _read_iovecs(thread, header.iov, header.iovlen), flags, sender)
 
 
 def _receive(
-    thread: Thread, descriptor: int, buffers: Buffers, flags: int = 0, sender: "sockets.Sender | None" = None
+    machine: Machine,
+    thread: Thread,
+    descriptor: int,
+    buffers: Buffers,
+    flags: int = 0,
+    sender: "sockets.Sender | None" = None,
 ) -> HandlerResult:
     """Dispatch a read by the kind of file. Only `recvfrom` and `recvmsg` pass a `sender`."""
     link = link_of(thread, descriptor)
-    machine = thread.machine
     if (virtual := machine.virtual_files.by_link.get(link)) is not None:
         return sockets.receive(
             thread,
@@ -163,22 +168,28 @@ def _receive(
         )
     if link in _RANDOM_DEVICES:
         return _scatter(thread, buffers, machine.random.randbytes(min(_total_size(buffers), _MAX_RANDOM_BYTES)))
-    if _never_blocks(thread, descriptor, link):
+    if _never_blocks(machine, thread, descriptor, link):
         return RUN if machine.files.is_private(link) else RUN_FREE
-    return _receive_real(thread, descriptor, buffers, flags, link, sender)
+    return _receive_real(machine, thread, descriptor, buffers, flags, link, sender)
 
 
-def _never_blocks(thread: Thread, descriptor: int, link: str) -> bool:
+def _never_blocks(machine: Machine, thread: Thread, descriptor: int, link: str) -> bool:
     """Return whether a descriptor refers to a file with a path, other than a FIFO."""
     if not link.startswith("/"):
         return False
-    if not thread.machine.files.has_fifos:
+    if not machine.files.has_fifos:
         return True
     return not stat.S_ISFIFO(os.stat(f"fd/{descriptor}", dir_fd=thread.process.directory).st_mode)
 
 
 def _receive_real(
-    thread: Thread, descriptor: int, buffers: Buffers, flags: int, link: str, sender: "sockets.Sender | None"
+    machine: Machine,
+    thread: Thread,
+    descriptor: int,
+    buffers: Buffers,
+    flags: int,
+    link: str,
+    sender: "sockets.Sender | None",
 ) -> Waiting[int | CallAction]:
     """Let the kernel read, then replace any real pids and socket paths in the result."""
     capacity = 0 if sender is None else sockets.capacity_of(thread, sender.name, sender.length)
@@ -188,9 +199,9 @@ def _receive_real(
     if link == _SIGNALFD:
         start, _ = buffers[0]
         for address in range(start, start + result, SignalfdSigInfo.SIZE):
-            signals.translate_read_info(thread, address)
+            signals.translate_read_info(machine, thread, address)
     if sender is not None:
-        sockets.translate_unix_name(thread, sender.name, sender.length, capacity)
+        sockets.translate_unix_name(machine, thread, sender.name, sender.length, capacity)
     if flags & (MSG_WAITALL | MSG_PEEK | MSG_DONTWAIT) == MSG_WAITALL:
         return (yield from _finish_partial_transfer(thread, descriptor, buffers, result, select.POLLIN, link))
     return result
@@ -247,42 +258,42 @@ def _finish_partial_transfer(
 
 
 @handles("write", "pwrite64")
-def _write(thread: Thread, descriptor: Int, address: int, size: int) -> HandlerResult:
-    return _send(thread, descriptor, ((address, size),))
+def _write(machine: Machine, thread: Thread, descriptor: Int, address: int, size: int) -> HandlerResult:
+    return _send(machine, thread, descriptor, ((address, size),))
 
 
 @handles("writev", "pwritev")
-def _writev(thread: Thread, descriptor: Int, address: int, count: Int) -> HandlerResult:
-    return _send(thread, descriptor, _read_iovecs(thread, address, count))
+def _writev(machine: Machine, thread: Thread, descriptor: Int, address: int, count: Int) -> HandlerResult:
+    return _send(machine, thread, descriptor, _read_iovecs(thread, address, count))
 
 
 @handles("sendto")
 def _sendto(
-    thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name: int, length: Int
+    machine: Machine, thread: Thread, descriptor: Int, address: int, size: int, flags: Int, name: int, length: Int
 ) -> HandlerResult:
     target = thread.read(name, length) if name and length else b""
-    return _send(thread, descriptor, ((address, size),), flags, target)
+    return _send(machine, thread, descriptor, ((address, size),), flags, target)
 
 
 @handles("sendmsg")
-def _sendmsg(thread: Thread, descriptor: Int, message: int, flags: Int) -> HandlerResult:
+def _sendmsg(machine: Machine, thread: Thread, descriptor: Int, message: int, flags: Int) -> HandlerResult:
     header = MsgHdr.read(thread, message)
-    control = sockets.read_control_messages(thread, descriptor, header)
+    control = sockets.read_control_messages(machine, thread, descriptor, header)
     target = thread.read(header.name, header.namelen) if header.name and header.namelen else b""
-    return _send(thread, descriptor, _read_iovecs(thread, header.iov, header.iovlen), flags, target, control)
+    return _send(machine, thread, descriptor, _read_iovecs(thread, header.iov, header.iovlen), flags, target, control)
 
 
 @handles("sendmmsg", "recvmmsg")
 def _transfer_first_message(
-    thread: Thread, descriptor: Int, messages: int, count: Int, flags: Int
+    machine: Machine, thread: Thread, descriptor: Int, messages: int, count: Int, flags: Int
 ) -> Waiting[int | CallAction]:
     """Transfer only the first message. Callers of both calls must expect a partial result."""
-    if thread.machine.virtual_files.find(thread, descriptor) is None:
+    if machine.virtual_files.find(thread, descriptor) is None:
         raise failure(errno.ENOSYS)  # callers then use `sendmsg`
     if not count:
         return 0
     handler = _sendmsg if thread.call_name == "sendmmsg" else _recvmsg
-    handler_result = handler(thread, descriptor, messages, flags)
+    handler_result = handler(machine, thread, descriptor, messages, flags)
     assert isinstance(handler_result, Generator), "each transfer of a virtual file may wait"
     size = yield from handler_result
     assert isinstance(size, int), "the kernel runs no transfer of a virtual file"
@@ -291,6 +302,7 @@ def _transfer_first_message(
 
 
 def _send(
+    machine: Machine,
     thread: Thread,
     descriptor: int,
     buffers: Buffers,
@@ -300,9 +312,8 @@ def _send(
 ) -> HandlerResult:
     """Dispatch a write by the kind of file. `target` is the destination `sockaddr`, or empty."""
     link = link_of(thread, descriptor)
-    machine = thread.machine
     if (virtual := machine.virtual_files.by_link.get(link)) is not None:
-        return sockets.send(thread, descriptor, virtual, _gather(thread, buffers), flags, target, control)
+        return sockets.send(machine, thread, descriptor, virtual, _gather(thread, buffers), flags, target, control)
     if thread.process.stack_dump is not None and descriptor in (_STANDARD_OUTPUT, _STANDARD_ERROR):
         thread.process.stack_dump += _gather(thread, buffers)
         return _total_size(buffers)
@@ -315,19 +326,21 @@ def _send(
         data = _gather(thread, buffers)
         machine.output.write(thread, descriptor, stream, data)
         return len(data)
-    if _never_blocks(thread, descriptor, link):
+    if _never_blocks(machine, thread, descriptor, link):
         return machine.files.before_descriptor_call(thread, link)
     if target:
-        return _send_to_name(thread, descriptor, flags, target)
-    return _send_real(thread, descriptor, buffers, flags, link)
+        return _send_to_name(machine, thread, descriptor, flags, target)
+    return _send_real(machine, thread, descriptor, buffers, flags, link)
 
 
-def _send_to_name(thread: Thread, descriptor: int, flags: int, target: bytes) -> Waiting[int | CallAction]:
+def _send_to_name(
+    machine: Machine, thread: Thread, descriptor: int, flags: int, target: bytes
+) -> Waiting[int | CallAction]:
     """Send a datagram to a named Unix socket.
 
     The sender cannot poll for room in the receiver's queue, so a blocked call is simply retried.
     """
-    name_at, length = sockets.store_real_name(thread, target)
+    name_at, length = sockets.store_real_name(machine, thread, target)
     if thread.call_name == "sendto":
         *arguments, _, _ = thread.arguments
         arguments += name_at, length
@@ -343,39 +356,41 @@ def _send_to_name(thread: Thread, descriptor: int, flags: int, target: bytes) ->
     return (yield from thread.retry(thread.deadline_after(timeout_ns), *arguments))
 
 
-def _send_real(thread: Thread, descriptor: int, buffers: Buffers, flags: int, link: str) -> Blocking:
+def _send_real(machine: Machine, thread: Thread, descriptor: int, buffers: Buffers, flags: int, link: str) -> Blocking:
     result = yield from _transfer(thread, descriptor, select.POLLOUT, flags, link)
     if result is RESTART or flags & MSG_DONTWAIT:
         return result
     count = yield from _finish_partial_transfer(thread, descriptor, buffers, result, select.POLLOUT, link)
-    captured = thread.machine.captured_output
+    captured = machine.captured_output
     if count > 0 and (pipe := captured.pipe_at(link)):
         captured.record(thread, pipe, _gather(thread, buffers)[:count])
     return count
 
 
 @handles("sendfile")
-def _sendfile(thread: Thread, target: Int, source: Int, offset_at: int, size: int) -> Waiting[int | CallAction]:
+def _sendfile(
+    machine: Machine, thread: Thread, target: Int, source: Int, offset_at: int, size: int
+) -> Waiting[int | CallAction]:
     """Emulate `sendfile` by reading the source in the tracer, unless the target is a regular file."""
     link = link_of(thread, target)
-    virtual = thread.machine.virtual_files.by_link.get(link)
-    stream = thread.machine.streams.get(link)
-    if stream is None and _never_blocks(thread, target, link):
-        result = thread.machine.files.before_descriptor_call(thread, link)
+    virtual = machine.virtual_files.by_link.get(link)
+    stream = machine.streams.get(link)
+    if stream is None and _never_blocks(machine, thread, target, link):
+        result = machine.files.before_descriptor_call(thread, link)
         return result if isinstance(result, int | CallAction) else (yield from result)
     source_copy = thread.process.copy_descriptor(source)
     try:
         offset = LONG.read(thread, offset_at) if offset_at else os.lseek(source_copy, 0, os.SEEK_CUR)
         data = os.pread(source_copy, min(size, _SENDFILE_BYTES), offset)
         if virtual is not None:
-            count = yield from sockets.send(thread, target, virtual, data, 0, b"")
+            count = yield from sockets.send(machine, thread, target, virtual, data, 0, b"")
         elif stream is not None:
             count = len(data)
-            thread.machine.output.write(thread, target, stream, data)
+            machine.output.write(thread, target, stream, data)
         else:
             # `Thread.attempt` relies on a pending interrupt, which makes `sendfile` send nothing.
             count = yield from _write_for_guest(thread, target, data)
-            captured = thread.machine.captured_output
+            captured = machine.captured_output
             if count > 0 and (pipe := captured.pipe_at(link)):
                 captured.record(thread, pipe, data[:count])
         LONG.store(thread, offset_at, offset + count)
@@ -414,22 +429,22 @@ _KERNEL_COMMANDS: Final = (
 
 
 @handles("fcntl")
-def _fcntl(thread: Thread, descriptor: Int, command: Int, argument: int) -> HandlerResult:
+def _fcntl(machine: Machine, thread: Thread, descriptor: Int, command: Int, argument: int) -> HandlerResult:
     if command in {F_SETLK, F_SETLKW, F_OFD_SETLK, F_OFD_SETLKW}:
-        thread.machine.files.note_lock(thread, descriptor, Flock.read(thread, argument).start)
+        machine.files.note_lock(thread, descriptor, Flock.read(thread, argument).start)
     if command in {F_SETLKW, F_OFD_SETLKW}:
-        return _take_lock(thread, descriptor)
+        return _take_lock(machine, thread, descriptor)
     if command in {F_GETLK, F_OFD_GETLK}:
         if thread.run() == 0:
             lock = Flock.read(thread, argument)
             # An open file description lock has no owning process, and reports the pid -1.
             if lock.type != F_UNLCK and lock.pid > 0:
-                lock.pid = thread.machine.processes.virtual_id(lock.pid)
+                lock.pid = machine.processes.virtual_id(lock.pid)
                 lock.write(thread, argument)
         return DONE
     if command == F_SETOWN:
-        process = thread.machine.processes.thread(as_uint(argument)).process
-        thread.machine.sigio_owners[process] = None
+        process = machine.processes.thread(as_uint(argument)).process
+        machine.sigio_owners[process] = None
         return thread.run(descriptor, command, process.pid)
     if command not in _KERNEL_COMMANDS:
         raise NotSimulatedCallError(f"fcntl command {command}", errno.EINVAL)
@@ -437,21 +452,21 @@ def _fcntl(thread: Thread, descriptor: Int, command: Int, argument: int) -> Hand
 
 
 @handles("flock")
-def _flock(thread: Thread, descriptor: Int, operation: Int) -> HandlerResult:
+def _flock(machine: Machine, thread: Thread, descriptor: Int, operation: Int) -> HandlerResult:
     # An exclusive lock counts as a write, since it could block processes outside the simulation.
     if operation & LOCK_EX:
-        thread.machine.files.check_change(thread, "", f"/proc/{thread.tid}/fd/{descriptor}", Change.CONTENT)
-    return _take_lock(thread, descriptor)
+        machine.files.check_change(thread, "", f"/proc/{thread.tid}/fd/{descriptor}", Change.CONTENT)
+    return _take_lock(machine, thread, descriptor)
 
 
-def _take_lock(thread: Thread, descriptor: int) -> Blocking:
+def _take_lock(machine: Machine, thread: Thread, descriptor: int) -> Blocking:
     """Run a call that may wait for a file lock."""
-    if not thread.machine.files.volume_of(link_of(thread, descriptor)):
+    if not machine.files.volume_of(link_of(thread, descriptor)):
         return (yield from thread.retry())
     result = thread.attempt()
     if result is not None:
         return result
-    scheduler = thread.machine.scheduler
+    scheduler = thread.scheduler
     calls = scheduler.calls
     if not thread.has_signal():
         yield Wait(scheduler.now_ns + LOCK_POLL_NS, lambda: scheduler.calls != calls)
@@ -460,11 +475,11 @@ def _take_lock(thread: Thread, descriptor: int) -> Blocking:
 
 
 @handles("ioctl")
-def _ioctl(thread: Thread, descriptor: Int, request: Int, argument: int) -> HandlerResult:
+def _ioctl(machine: Machine, thread: Thread, descriptor: Int, request: Int, argument: int) -> HandlerResult:
     link = link_of(thread, descriptor)
-    virtual = thread.machine.virtual_files.by_link.get(link)
+    virtual = machine.virtual_files.by_link.get(link)
     if is_socket_request(request) and link.startswith("socket:"):
-        return thread.machine.interfaces.control(thread, request, argument)
+        return machine.interfaces.control(thread, request, argument)
     if virtual is not None and request in {FIONREAD, TIOCOUTQ}:
         INT.store(thread, argument, virtual.file.unread() if request == FIONREAD else virtual.file.unsent())
         return 0
@@ -475,5 +490,5 @@ def _ioctl(thread: Thread, descriptor: Int, request: Int, argument: int) -> Hand
 
 
 @handles("getrandom")
-def _getrandom(thread: Thread, address: int, size: int) -> HandlerResult:
-    return _scatter(thread, ((address, size),), thread.machine.random.randbytes(min(size, _MAX_RANDOM_BYTES)))
+def _getrandom(machine: Machine, thread: Thread, address: int, size: int) -> HandlerResult:
+    return _scatter(thread, ((address, size),), machine.random.randbytes(min(size, _MAX_RANDOM_BYTES)))

@@ -17,43 +17,44 @@ from simharness.processes.tracer.abi.dirent import Dirent64, entry_type
 from simharness.processes.tracer.abi.fcntl import AT_FDCWD
 from simharness.processes.tracer.abi.inotify import IN_DONT_FOLLOW
 from simharness.processes.tracer.call_results import DONE, DONE_FREE
-from simharness.processes.tracer.calls.handler import HandlerResult, handles
+from simharness.processes.tracer.calls.handler import handles
 from simharness.processes.tracer.calls.path_arguments import (
     locate_argument,
     rewritten_arguments,
 )
 from simharness.processes.tracer.file_system import FileSystem
-from simharness.processes.tracer.threads import Thread
+from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.threads import HandlerResult, Thread
 from simharness.processes.tracer.virtual_files import link_of
 
 _NAME_OFFSET: Final = Dirent64.offset("name")
 
 
 @handles("chdir")
-def _chdir(thread: Thread, path_at: int) -> HandlerResult:
-    location = locate_argument(thread, AT_FDCWD, path_at)
+def _chdir(machine: Machine, thread: Thread, path_at: int) -> HandlerResult:
+    location = locate_argument(machine, thread, AT_FDCWD, path_at)
     return thread.run(*rewritten_arguments(thread, 0, location))
 
 
 @handles("inotify_add_watch")
-def _inotify_add_watch(thread: Thread, _descriptor: Int, path_at: int, mask: Int) -> HandlerResult:
-    watched = locate_argument(thread, AT_FDCWD, path_at, mask & IN_DONT_FOLLOW)
-    thread.machine.files.refuse_on_volume(watched.real, "inotify")
+def _inotify_add_watch(machine: Machine, thread: Thread, _descriptor: Int, path_at: int, mask: Int) -> HandlerResult:
+    watched = locate_argument(machine, thread, AT_FDCWD, path_at, mask & IN_DONT_FOLLOW)
+    machine.files.refuse_on_volume(watched.real, "inotify")
     # Changes to an overlay file go to its private copy, so that is the file to watch.
-    watched = thread.machine.files.copy_on_write(thread, watched, Change.LINK)
+    watched = machine.files.copy_on_write(thread, watched, Change.LINK)
     return thread.run(*rewritten_arguments(thread, 1, watched))
 
 
 @handles("getcwd")
-def _getcwd(thread: Thread, address: int, size: int) -> HandlerResult:
+def _getcwd(machine: Machine, thread: Thread, address: int, size: int) -> HandlerResult:
     real = thread.process.link("cwd")
     if real.endswith(" (deleted)"):
         raise failure(errno.ENOENT)
     # While a Python template preloads modules, it really stays on its own disk, so that any use of
     # a relative path is noticed.
-    if thread.machine.python.imports.importing:
-        real = thread.machine.start.template.working_directory
-    path = os.fsencode(thread.machine.files.guest_path(real)) + b"\0"
+    if machine.importer:
+        real = machine.start.template.working_directory
+    path = os.fsencode(machine.files.guest_path(real)) + b"\0"
     if len(path) > size:
         raise failure(errno.ERANGE)
     thread.write(address, path)
@@ -61,13 +62,12 @@ def _getcwd(thread: Thread, address: int, size: int) -> HandlerResult:
 
 
 @handles("getdents64")
-def _list_directory(thread: Thread, descriptor: Int, address: int, size: Int) -> HandlerResult:
+def _list_directory(machine: Machine, thread: Thread, descriptor: Int, address: int, size: Int) -> HandlerResult:
     """List a directory in sorted order, since the real order varies between file systems.
 
     The descriptor's offset holds a *cookie*, a number that identifies the last name returned. The
     next call continues after that name, even if entries were added or removed in between.
     """
-    machine = thread.machine
     copy = thread.process.copy_descriptor(descriptor)
     try:
         link = link_of(thread, descriptor)

@@ -12,41 +12,43 @@ import stat
 from pathlib import Path
 
 from simharness.processes.shared.sdk_output import SDK_DEVICE, SDK_VARIABLE, VARIABLE_CHANGED
+from simharness.processes.tracer import warm_exec
 from simharness.processes.tracer.abi.c_types import POINTER, Int
 from simharness.processes.tracer.abi.fcntl import AT_FDCWD
 from simharness.processes.tracer.abi.limits import BINPRM_BUF_SIZE
 from simharness.processes.tracer.abi.native import SCRATCH_ADDRESS
-from simharness.processes.tracer.call_results import DONE
+from simharness.processes.tracer.call_results import DONE, NotSimulatedCallError
 from simharness.processes.tracer.calls import processes
-from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
+from simharness.processes.tracer.calls.handler import handles
 from simharness.processes.tracer.calls.path_arguments import (
     SLOT_BYTES,
     rewritten_arguments,
     store_path,
 )
-from simharness.processes.tracer.threads import Thread
+from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.threads import HandlerResult, Thread
 from simharness.processes.tracer.virtual_files import link_of
 
 
 @handles("execve")
-def _execve(thread: Thread, path_at: int) -> HandlerResult:
-    return _execute_path(thread, AT_FDCWD, thread.read_text(path_at), path_index=0)
+def _execve(machine: Machine, thread: Thread, path_at: int) -> HandlerResult:
+    return _execute_path(machine, thread, AT_FDCWD, thread.read_text(path_at), path_index=0)
 
 
 @handles("execveat")
-def _execveat(thread: Thread, directory: Int, path_at: int) -> HandlerResult:
+def _execveat(machine: Machine, thread: Thread, directory: Int, path_at: int) -> HandlerResult:
     path = thread.read_text(path_at)
     if path:
-        return _execute_path(thread, directory, path, path_index=1)
+        return _execute_path(machine, thread, directory, path, path_index=1)
     # Without a path, the descriptor is the program itself.
-    processes.execute(thread, posixpath.basename(link_of(thread, directory)), thread.arguments)
+    processes.execute(machine, thread, posixpath.basename(link_of(thread, directory)), thread.arguments)
     return DONE
 
 
-def _execute_path(thread: Thread, directory: int, path: str, path_index: int) -> HandlerResult:
+def _execute_path(machine: Machine, thread: Thread, directory: int, path: str, path_index: int) -> HandlerResult:
     """Start the program at `path`, which is argument number `path_index` of the current call."""
     thread.process.is_worker = False  # if the call fails, its exit status only tells that to the parent
-    files = thread.machine.files
+    files = machine.files
     location = files.locate(thread, path, directory)
     arguments = rewritten_arguments(thread, path_index, location)
     interpreter = _read_shebang(location.real) if location.is_rewritten else []
@@ -59,18 +61,18 @@ def _execute_path(thread: Thread, directory: int, path: str, path_index: int) ->
         arguments[argv_index] = _store_argv(thread, [*interpreter, os.fsencode(path)], rest_at)
     # A copy of the template calls `execve` before its command begins only to ask for a cold start.
     wants_cold_start = thread.process.warm_exec is not None and not thread.process.is_warm
-    if processes.execute(thread, posixpath.basename(path), arguments) and not wants_cold_start:
-        _report_other_sdk_file(thread)
-        thread.machine.python.start_warm_if_possible(thread, path)
+    if processes.execute(machine, thread, posixpath.basename(path), arguments) and not wants_cold_start:
+        _report_other_sdk_file(machine, thread)
+        warm_exec.start_if_possible(machine, thread, path)
     return DONE
 
 
-def _report_other_sdk_file(thread: Thread) -> None:
+def _report_other_sdk_file(machine: Machine, thread: Thread) -> None:
     """Fail the run if a program that has just been loaded would write its assertions elsewhere."""
     for entry in os.fsdecode(thread.process.read_file("environ")).split("\0"):
         name, _, value = entry.partition("=")
         if name == SDK_VARIABLE and value != SDK_DEVICE:
-            thread.machine.output.add_failure(SDK_VARIABLE, VARIABLE_CHANGED)
+            machine.output.add_failure(SDK_VARIABLE, VARIABLE_CHANGED)
 
 
 def _read_shebang(real: str) -> list[bytes]:

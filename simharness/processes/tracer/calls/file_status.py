@@ -26,8 +26,7 @@ from simharness.processes.tracer.abi.native import Stat
 from simharness.processes.tracer.abi.stat import S_BLKSIZE
 from simharness.processes.tracer.abi.statfs import EXT4_SUPER_MAGIC, ST_VALID, StatFs
 from simharness.processes.tracer.call_results import DONE_FREE, RUN_FREE
-from simharness.processes.tracer.calls.handler import HandlerResult, handles
-from simharness.processes.tracer.calls.identity import USER_ID
+from simharness.processes.tracer.calls.handler import handles
 from simharness.processes.tracer.calls.path_arguments import (
     locate_argument,
     policy_for_symlink,
@@ -35,7 +34,8 @@ from simharness.processes.tracer.calls.path_arguments import (
     rewritten_arguments,
 )
 from simharness.processes.tracer.file_system import Location
-from simharness.processes.tracer.threads import Thread
+from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.threads import USER_ID, HandlerResult, Thread
 from simharness.processes.tracer.virtual_files import link_of
 
 _BLOCK_BYTES: Final = 4096
@@ -61,47 +61,49 @@ _NS_PER_SECOND: Final = 1_000_000_000
 
 
 @handles("newfstatat")
-def _fstatat(thread: Thread, directory: Int, path_at: int, address: int, flags: Int) -> HandlerResult:
+def _fstatat(machine: Machine, thread: Thread, directory: Int, path_at: int, address: int, flags: Int) -> HandlerResult:
     path = thread.read_text(path_at) if path_at else ""
     if not path and flags & AT_EMPTY_PATH and directory != AT_FDCWD:
-        return _fstat(thread, directory, address)
+        return _fstat(machine, thread, directory, address)
     if not path and flags & AT_EMPTY_PATH:
         path = "."
     no_follow = flags & AT_SYMLINK_NOFOLLOW
-    location = thread.machine.files.locate(thread, path, directory, policy_for_symlink(no_follow))
+    location = machine.files.locate(thread, path, directory, policy_for_symlink(no_follow))
     if not location.is_private and (location.project_path or not location.is_rewritten):
-        return _stat_host_file(thread, location, address, follows=not no_follow)
-    status = real_status(thread, location.real, follows=not no_follow)
+        return _stat_host_file(machine, thread, location, address, follows=not no_follow)
+    status = real_status(machine, location.real, follows=not no_follow)
     # `locate` has followed all links except those in `/proc`, and the device is that of the file behind the link.
     follows_proc_link = location.real.startswith("/proc/") and not stat.S_ISLNK(status.st_mode)
     real = os.path.realpath(location.real) if follows_proc_link else location.real
-    simulated = _simulated_status(thread, status, real)
+    simulated = _simulated_status(machine, status, real)
     if stat.S_ISLNK(status.st_mode):  # its size is the length of its target
-        simulated.size = len(os.fsencode(_guest_link_target(thread, location.real)))
+        simulated.size = len(os.fsencode(_guest_link_target(machine, location.real)))
     simulated.write(thread, address)
     return 0
 
 
-def _stat_host_file(thread: Thread, location: Location, address: int, *, follows: bool) -> HandlerResult:
+def _stat_host_file(
+    machine: Machine, thread: Thread, location: Location, address: int, *, follows: bool
+) -> HandlerResult:
     """Stat a host file. A directory that the guest has not changed reports the time 0.
 
     The real time changes whenever a tool creates a cache there. Python would then list the
     directory again, which would shift the addresses of objects allocated later.
     """
     path = location.real
-    overlay = thread.machine.files.overlay
+    overlay = machine.files.overlay
     try:
         status = os.stat(path, follow_symlinks=follows)  # noqa: PTH116  # faster
     except OSError:
         return _stat_in_kernel(thread, location)
-    if not stat.S_ISDIR(status.st_mode) or f"{path}/".startswith(("/proc/", *thread.machine.start.template.writable)):
+    if not stat.S_ISDIR(status.st_mode) or f"{path}/".startswith(("/proc/", *machine.start.template.writable)):
         return _stat_in_kernel(thread, location)
     mode = status.st_mode
     modified_ns = 0
     if overlay.is_merged(location.project_path):
         private_path = overlay.on_disk(location.project_path)
         mode = os.lstat(private_path).st_mode
-        modified_ns = thread.machine.disk.modified_ns(private_path)
+        modified_ns = machine.disk.modified_ns(private_path)
     seconds, rest_ns = divmod(modified_ns, _NS_PER_SECOND)
     Stat(
         dev=status.st_dev,
@@ -134,18 +136,20 @@ def _stat_in_kernel(thread: Thread, location: Location) -> HandlerResult:
 
 
 @handles("stat", "lstat")
-def _stat(thread: Thread, path_at: int, address: int) -> HandlerResult:
-    return _fstatat(thread, AT_FDCWD, path_at, address, AT_SYMLINK_NOFOLLOW if thread.call_name == "lstat" else 0)
+def _stat(machine: Machine, thread: Thread, path_at: int, address: int) -> HandlerResult:
+    return _fstatat(
+        machine, thread, AT_FDCWD, path_at, address, AT_SYMLINK_NOFOLLOW if thread.call_name == "lstat" else 0
+    )
 
 
 @handles("fstat")
-def _fstat(thread: Thread, descriptor: Int, address: int) -> HandlerResult:
+def _fstat(machine: Machine, thread: Thread, descriptor: Int, address: int) -> HandlerResult:
     link = link_of(thread, descriptor)
-    if link.startswith("/") and not link.startswith(("/dev/", "/proc/")) and not thread.machine.files.is_private(link):
+    if link.startswith("/") and not link.startswith(("/dev/", "/proc/")) and not machine.files.is_private(link):
         return RUN_FREE
     status = os.stat(f"fd/{descriptor}", dir_fd=thread.process.directory)
-    simulated = _simulated_status(thread, status, link)
-    if link == thread.machine.files.sdk_file:
+    simulated = _simulated_status(machine, status, link)
+    if link == machine.files.sdk_file:
         # The C++ SDK never flushes its assertions, but glibc does so after each line if the file is a terminal.
         simulated.mode = stat.S_IFCHR | stat.S_IMODE(simulated.mode)
         simulated.rdev = _TERMINAL_DEVICE
@@ -153,9 +157,9 @@ def _fstat(thread: Thread, descriptor: Int, address: int) -> HandlerResult:
     return 0
 
 
-def _simulated_status(thread: Thread, status: os.stat_result, real: str) -> Stat:
+def _simulated_status(machine: Machine, status: os.stat_result, real: str) -> Stat:
     """Return a status without the values that depend on the real file system."""
-    files = thread.machine.files
+    files = machine.files
     record = files.disk_of(real).record(status)
     is_directory = stat.S_ISDIR(status.st_mode)
     if is_directory:
@@ -186,9 +190,9 @@ def _simulated_status(thread: Thread, status: os.stat_result, real: str) -> Stat
 
 
 @handles("statfs", "fstatfs")
-def _statfs(thread: Thread, file: int, address: int) -> HandlerResult:
+def _statfs(machine: Machine, thread: Thread, file: int, address: int) -> HandlerResult:
     if thread.call_name == "statfs":
-        real_status(thread, locate_argument(thread, AT_FDCWD, file).real)  # raises if the path is invalid
+        real_status(machine, locate_argument(machine, thread, AT_FDCWD, file).real)  # raises if the path is invalid
     else:
         link_of(thread, as_int(file))  # raises if the descriptor is not open
     _FILE_SYSTEM.write(thread, address)
@@ -196,13 +200,13 @@ def _statfs(thread: Thread, file: int, address: int) -> HandlerResult:
 
 
 @handles("faccessat", "faccessat2")
-def _faccessat(thread: Thread, directory: Int, address: int, mode: Int, flags: Int) -> HandlerResult:
+def _faccessat(machine: Machine, thread: Thread, directory: Int, address: int, mode: Int, flags: Int) -> HandlerResult:
     follows = not (thread.call_name == "faccessat2" and flags & AT_SYMLINK_NOFOLLOW)
-    location = locate_argument(thread, directory, address, not follows)
+    location = locate_argument(machine, thread, directory, address, not follows)
     if not location.is_private and not location.is_rewritten and not mode & os.W_OK:
         return RUN_FREE
-    rights = real_status(thread, location.real, follows=follows).st_mode >> _OWNER_SHIFT
-    writable = tuple(f"{path.rstrip('/')}/" for path in (*DEVICES, *thread.machine.start.template.writable))
+    rights = real_status(machine, location.real, follows=follows).st_mode >> _OWNER_SHIFT
+    writable = tuple(f"{path.rstrip('/')}/" for path in (*DEVICES, *machine.start.template.writable))
     if mode & os.W_OK and not (
         location.is_private or location.project_path or f"{location.real}/".startswith(writable)
     ):
@@ -211,13 +215,12 @@ def _faccessat(thread: Thread, directory: Int, address: int, mode: Int, flags: I
 
 
 @handles("access")
-def _access(thread: Thread, address: int, mode: Int) -> HandlerResult:
-    return _faccessat(thread, AT_FDCWD, address, mode, 0)
+def _access(machine: Machine, thread: Thread, address: int, mode: Int) -> HandlerResult:
+    return _faccessat(machine, thread, AT_FDCWD, address, mode, 0)
 
 
-def _guest_link_target(thread: Thread, real: str) -> str:
+def _guest_link_target(machine: Machine, real: str) -> str:
     """Return a symlink's target, hiding the real paths and inode numbers in the links of `/proc`."""
-    machine = thread.machine
     text = os.readlink(real)  # noqa: PTH115  # `Path` would normalise the target
     if not real.startswith("/proc/"):
         return text
@@ -230,19 +233,20 @@ def _guest_link_target(thread: Thread, real: str) -> str:
 
 
 @handles("readlinkat")
-def _readlinkat(thread: Thread, directory: Int, path_at: int, address: int, size: Int) -> HandlerResult:
-    machine = thread.machine
+def _readlinkat(
+    machine: Machine, thread: Thread, directory: Int, path_at: int, address: int, size: Int
+) -> HandlerResult:
     path = thread.read_text(path_at)
     location = machine.files.locate(thread, path, directory, Change.LINK)
     if not location.is_private and not location.is_rewritten:
         return RUN_FREE
-    virtual_pid = machine.processes.virtual_id(thread.process.pid)
-    target = str(virtual_pid) if path == "/proc/self" else _guest_link_target(thread, location.real)
+    virtual_pid = thread.process.id
+    target = str(virtual_pid) if path == "/proc/self" else _guest_link_target(machine, location.real)
     data = os.fsencode(target)[:size]
     thread.write(address, data)
     return len(data)
 
 
 @handles("readlink")
-def _readlink(thread: Thread, path_at: int, address: int, size: Int) -> HandlerResult:
-    return _readlinkat(thread, AT_FDCWD, path_at, address, size)
+def _readlink(machine: Machine, thread: Thread, path_at: int, address: int, size: Int) -> HandlerResult:
+    return _readlinkat(machine, thread, AT_FDCWD, path_at, address, size)

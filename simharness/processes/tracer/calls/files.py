@@ -35,8 +35,8 @@ from simharness.processes.tracer.abi.mman import MAP_ANONYMOUS, MAP_SHARED, MS_S
 from simharness.processes.tracer.abi.native import NUMBER
 from simharness.processes.tracer.abi.stat import UTIME_NOW, UTIME_OMIT, UtimBuf
 from simharness.processes.tracer.abi.time import Timespec
-from simharness.processes.tracer.call_results import DONE, DONE_FREE, RESTART, RUN, RUN_FREE
-from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
+from simharness.processes.tracer.call_results import DONE, DONE_FREE, RESTART, RUN, RUN_FREE, NotSimulatedCallError
+from simharness.processes.tracer.calls.handler import handles
 from simharness.processes.tracer.calls.identity import keep_user
 from simharness.processes.tracer.calls.path_arguments import (
     policy_for_symlink,
@@ -46,9 +46,10 @@ from simharness.processes.tracer.calls.path_arguments import (
 )
 from simharness.processes.tracer.file_system import CHANGING_CALLS, FifoEnd, Location
 from simharness.processes.tracer.instructions import after_loading
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.ptrace import system_call
 from simharness.processes.tracer.shared import bytecode
-from simharness.processes.tracer.threads import Thread, Waiting
+from simharness.processes.tracer.threads import HandlerResult, Thread, Waiting
 from simharness.processes.tracer.virtual_files import link_of
 
 _CREATE_EXCLUSIVE: Final = os.O_CREAT | os.O_EXCL
@@ -61,15 +62,15 @@ def _rewritten_open_arguments(thread: Thread, location: Location) -> list[int]:
 
 
 @handles("openat")
-def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> HandlerResult:
-    files = thread.machine.files
+def _openat(machine: Machine, thread: Thread, directory: Int, address: int, flags: Int) -> HandlerResult:
+    files = machine.files
     path = thread.read_text(address)
     no_follow = flags & os.O_NOFOLLOW != 0 or flags & _CREATE_EXCLUSIVE == _CREATE_EXCLUSIVE
     symlink_policy = policy_for_symlink(no_follow)
     location = files.locate(thread, path, directory, symlink_policy)
     files.note_opened(location)
     if path.endswith(".pyc") and not location.is_private and not flags & WRITE_FLAGS:
-        return _open_bytecode(thread, location)
+        return _open_bytecode(machine, thread, location)
     # Opening a FIFO can block, so the shortcuts apply only while the machine has none.
     if not location.is_rewritten and not flags & WRITE_FLAGS and not files.has_fifos:
         return RUN if location.is_private else RUN_FREE
@@ -87,20 +88,20 @@ def _openat(thread: Thread, directory: Int, address: int, flags: Int) -> Handler
 
     result = thread.attempt(*_rewritten_open_arguments(thread, location))
     if result is None:
-        return RESTART if thread.has_signal() else _open_fifo(thread, location, flags & os.O_ACCMODE)
+        return RESTART if thread.has_signal() else _open_fifo(machine, thread, location, flags & os.O_ACCMODE)
     if result >= 0 and files.opening_fifos:
-        _wake_fifo_openers(thread, os.stat(f"fd/{result}", dir_fd=thread.process.directory), flags & os.O_ACCMODE)
+        _wake_fifo_openers(machine, os.stat(f"fd/{result}", dir_fd=thread.process.directory), flags & os.O_ACCMODE)
     if result >= 0 and is_new:
-        files.disk_of(target).note_created(f"/proc/{thread.tid}/fd/{result}", thread.machine.wall_ns())
+        files.disk_of(target).note_created(f"/proc/{thread.tid}/fd/{result}", thread.scheduler.wall_ns())
         files.note_changed(posixpath.dirname(target))
     elif result >= 0 and flags & os.O_TRUNC:
         files.note_changed(target)
     return DONE
 
 
-def _open_bytecode(thread: Thread, location: Location) -> HandlerResult:
+def _open_bytecode(machine: Machine, thread: Thread, location: Location) -> HandlerResult:
     """Open a `.pyc` file of the host, or its replacement if that file is not up to date."""
-    if real := bytecode.replacement_for(location.real, thread.machine.files.bytecode):
+    if real := bytecode.replacement_for(location.real, machine.files.bytecode):
         location = Location(real, is_rewritten=True, is_private=False)
     if not location.is_rewritten:
         return RUN_FREE
@@ -108,7 +109,7 @@ def _open_bytecode(thread: Thread, location: Location) -> HandlerResult:
     return DONE_FREE
 
 
-def _open_fifo(thread: Thread, location: Location, mode: int) -> Waiting[int]:
+def _open_fifo(machine: Machine, thread: Thread, location: Location, mode: int) -> Waiting[int]:
     """Block in `open` until the other end of a FIFO is opened.
 
     The guest is not really waiting in the kernel, so the tracer holds this end open in its place.
@@ -116,7 +117,7 @@ def _open_fifo(thread: Thread, location: Location, mode: int) -> Waiting[int]:
     """
     if not location.is_private:
         raise NotSimulatedCallError("a named pipe of the real machine", errno.ENXIO)
-    waiting = thread.machine.files.opening_fifos
+    waiting = machine.files.opening_fifos
     thread.rewind()
     # Opening a FIFO with O_RDWR never blocks, and keeps any other `open` from blocking.
     both_ends = os.open(location.real, os.O_RDWR)
@@ -136,26 +137,28 @@ def _open_fifo(thread: Thread, location: Location, mode: int) -> Waiting[int]:
         os.close(held_end)
 
 
-def _wake_fifo_openers(thread: Thread, status: os.stat_result, mode: int) -> None:
+def _wake_fifo_openers(machine: Machine, status: os.stat_result, mode: int) -> None:
     """End the `_open_fifo` wait of each thread that is opening the opposite end of this file."""
-    waiting = thread.machine.files.opening_fifos
+    waiting = machine.files.opening_fifos
     for waiter, (inode, waiter_mode) in list(waiting.items()):
         if inode == status.st_ino and waiter_mode != mode:
             del waiting[waiter]
 
 
 @handles("open", "creat")
-def _open(thread: Thread, address: int, flags: Int) -> HandlerResult:
-    return _openat(thread, AT_FDCWD, address, flags if thread.call_name == "open" else _FLAGS_OF_CREAT)
+def _open(machine: Machine, thread: Thread, address: int, flags: Int) -> HandlerResult:
+    return _openat(machine, thread, AT_FDCWD, address, flags if thread.call_name == "open" else _FLAGS_OF_CREAT)
 
 
-def _prepare_changed_path(thread: Thread, argument: PathArgument, arguments: list[int], slot: int) -> str:
+def _prepare_changed_path(
+    machine: Machine, thread: Thread, argument: PathArgument, arguments: list[int], slot: int
+) -> str:
     """Check that the guest may change one of a call's paths, and return the real path.
 
     The path is rewritten in `arguments`. `slot` is 0 for the call's first path, and 1 for its
     second.
     """
-    files = thread.machine.files
+    files = machine.files
     directory = AT_FDCWD if argument.directory is None else as_int(arguments[argument.directory])
     path = ""
     if argument.path is not None and arguments[argument.path]:
@@ -175,21 +178,20 @@ def _prepare_changed_path(thread: Thread, argument: PathArgument, arguments: lis
     return files.check_change(thread, path, location.real, change, argument.need)
 
 
-def _prepare_changed_paths(thread: Thread, arguments: list[int]) -> list[str]:
+def _prepare_changed_paths(machine: Machine, thread: Thread, arguments: list[int]) -> list[str]:
     paths = CHANGING_CALLS[thread.registers[NUMBER]].paths
-    return [_prepare_changed_path(thread, argument, arguments, slot) for slot, argument in enumerate(paths)]
+    return [_prepare_changed_path(machine, thread, argument, arguments, slot) for slot, argument in enumerate(paths)]
 
 
 @handles(
     *("unlink", "unlinkat", "rmdir", "mkdir", "mkdirat", "mknod", "mknodat", "rename", "renameat", "renameat2"),
     *("link", "linkat", "symlink", "symlinkat", "truncate", "chmod", "fchmod", "fchmodat"),
 )
-def _change_paths(thread: Thread) -> HandlerResult:
+def _change_paths(machine: Machine, thread: Thread) -> HandlerResult:
     """Run a call that changes files by name, and keep the simulated disk and times up to date."""
-    machine = thread.machine
     name = thread.call_name
     arguments = thread.arguments
-    targets = _prepare_changed_paths(thread, arguments)
+    targets = _prepare_changed_paths(machine, thread, arguments)
     disk = machine.files.disk_of(targets[0])
     if name.startswith("mknod"):
         mode_index = 2 if name == "mknodat" else 1
@@ -212,37 +214,37 @@ def _change_paths(thread: Thread) -> HandlerResult:
     machine.files.before_path_call(thread, targets)
     if thread.run(*arguments) == 0 and "chmod" not in name:
         if name.startswith(("mk", "symlink")):
-            disk.note_created(targets[0], machine.wall_ns())
+            disk.note_created(targets[0], machine.scheduler.wall_ns())
         for target in targets:
             machine.files.note_changed(target if name == "truncate" else posixpath.dirname(target))
     return DONE
 
 
-def _status_of_changed(thread: Thread, target: str) -> os.stat_result:
+def _status_of_changed(machine: Machine, thread: Thread, target: str) -> os.stat_result:
     """Return the status of the file that the current call changes, whose real path is `target`."""
     if thread.call_name == "fchown" or (thread.call_name == "utimensat" and not thread.arguments[1]):
         # These calls take a descriptor, whose file may have no path any more.
         return os.stat(f"fd/{as_int(thread.arguments[0])}", dir_fd=thread.process.directory)
-    return real_status(thread, target, follows=False)
+    return real_status(machine, target, follows=False)
 
 
 @handles("chown", "lchown", "fchown", "fchownat")
-def _chown(thread: Thread) -> HandlerResult:
+def _chown(machine: Machine, thread: Thread) -> HandlerResult:
     arguments = thread.arguments
     owner_index = 2 if thread.call_name == "fchownat" else 1
-    target = _prepare_changed_paths(thread, thread.arguments)[0]
-    _status_of_changed(thread, target)  # raises if the file is missing or may not be changed
+    target = _prepare_changed_paths(machine, thread, thread.arguments)[0]
+    _status_of_changed(machine, thread, target)  # raises if the file is missing or may not be changed
     return keep_user(as_int(arguments[owner_index]), as_int(arguments[owner_index + 1]))
 
 
 @handles("utime", "utimes", "futimesat", "utimensat")
-def _set_times(thread: Thread) -> HandlerResult:
+def _set_times(machine: Machine, thread: Thread) -> HandlerResult:
     """Set only the simulated time. The real time is used to detect changes from the disk image."""
     name = thread.call_name
     arguments = thread.arguments
-    target = _prepare_changed_paths(thread, thread.arguments)[0]
-    status = _status_of_changed(thread, target)
-    record = thread.machine.files.disk_of(target).record(status)
+    target = _prepare_changed_paths(machine, thread, thread.arguments)[0]
+    status = _status_of_changed(machine, thread, target)
+    record = machine.files.disk_of(target).record(status)
     omits_access = False
     address = arguments[1 if name in {"utime", "utimes"} else 2]
     if not address:
@@ -258,7 +260,7 @@ def _set_times(thread: Thread) -> HandlerResult:
         seconds = modified.sec
         fraction = modified.nsec
     if fraction == UTIME_NOW:
-        record.modified_ns = thread.machine.wall_ns()
+        record.modified_ns = thread.scheduler.wall_ns()
     elif fraction != UTIME_OMIT:
         unit_ns = 1 if name == "utimensat" else 1_000
         record.modified_ns = seconds * _NS_PER_SECOND + fraction * unit_ns
@@ -280,20 +282,20 @@ def _notify_watchers(target: str, status: os.stat_result, *, omits_access: bool,
 
 
 @handles("ftruncate", "fallocate", "fsync", "fdatasync")
-def _change_open_file(thread: Thread, descriptor: Int) -> HandlerResult:
-    return thread.machine.files.before_descriptor_call(thread, link_of(thread, descriptor))
+def _change_open_file(machine: Machine, thread: Thread, descriptor: Int) -> HandlerResult:
+    return machine.files.before_descriptor_call(thread, link_of(thread, descriptor))
 
 
 @handles("sync", "syncfs", "msync")
-def _sync(thread: Thread, _address: int, _length: int, flags: Int) -> HandlerResult:
+def _sync(machine: Machine, thread: Thread, _address: int, _length: int, flags: Int) -> HandlerResult:
     if thread.call_name == "msync" and not flags & MS_SYNC:  # without MS_SYNC it promises nothing
         return 0
-    return thread.machine.files.before_descriptor_call(thread, str(thread.machine.disk.files))
+    return machine.files.before_descriptor_call(thread, str(machine.disk.files))
 
 
 @handles("mmap")
 def _mmap(
-    thread: Thread, _address: int, length: int, _rights: Int, flags: Int, descriptor: Int, offset: int
+    machine: Machine, thread: Thread, _address: int, length: int, _rights: Int, flags: Int, descriptor: Int, offset: int
 ) -> HandlerResult:
     if not flags & MAP_SHARED:
         # A private mapping reaches the tracer only if it is executable, as when a library loads.
@@ -306,7 +308,7 @@ def _mmap(
     thread.process.shared_maps = None
     if flags & MAP_ANONYMOUS:
         return RUN
-    files = thread.machine.files
+    files = machine.files
     link = link_of(thread, descriptor)
     # Look at the descriptor rather than the rights, which `mprotect` could extend. Its link in
     # `/proc` has the write permission if it is open for writing.
@@ -316,7 +318,7 @@ def _mmap(
 
 
 @handles("mprotect")
-def _mprotect(thread: Thread, address: int, length: int, rights: Int) -> HandlerResult:
-    if rights & PROT_WRITE and thread.machine.files.has_shared_map:
-        thread.machine.disk.calls.before_writable(thread.tid, address, address + length)
+def _mprotect(machine: Machine, thread: Thread, address: int, length: int, rights: Int) -> HandlerResult:
+    if rights & PROT_WRITE and machine.files.has_shared_map:
+        machine.disk.calls.before_writable(thread.tid, address, address + length)
     return RUN_FREE

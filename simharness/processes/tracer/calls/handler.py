@@ -1,6 +1,6 @@
 """Register the functions that handle the system calls of traced programs.
 
-When a thread stops before a system call, the scheduler looks up its number in `HANDLERS`, decodes
+When a thread stops before a system call, the dispatcher looks up its number in `HANDLERS`, decodes
 the arguments from the registers, and calls the handler. A handler does one of the following:
 
 - returns an integer, which becomes the call's result (a negative errno for failure);
@@ -11,39 +11,25 @@ the arguments from the registers, and calls the handler. A handler does one of t
 Pointer arguments, often named `..._at`, are addresses in the traced process.
 """
 
-import errno
 import inspect
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass
 from operator import itemgetter
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeVar
 
 from simharness.processes.tracer.abi.c_types import Int
 from simharness.processes.tracer.abi.native import ARGUMENTS, CALL_NUMBERS
-from simharness.processes.tracer.call_results import CallAction
 from simharness.processes.tracer.shared.guest_script import REQUEST_CALL
-from simharness.processes.tracer.threads import Waiting
+from simharness.processes.tracer.threads import HandlerResult
 
-HandlerResult: TypeAlias = int | CallAction | Waiting[int | CallAction]
 _Function = TypeVar("_Function", bound=Callable[..., HandlerResult])
-
-
-class NotSimulatedCallError(OSError):
-    """The program used a system call, or a feature of one, that is not simulated.
-
-    The call fails with `code`. The run fails too, unless it is configured to tolerate `what`.
-    """
-
-    def __init__(self, what: str, code: int = errno.ENOSYS) -> None:
-        super().__init__(code, what)
-        self.what = what
 
 
 # The fields are read on every system call, and slots are faster than a named tuple.
 @dataclass(frozen=True, slots=True)
 class CallHandler:
-    """A registered handler, invoked as `function(thread, *pick(unpack(registers)))`."""
+    """A registered handler, invoked as `function(machine, thread, *pick(unpack(registers)))`."""
 
     name: str
     function: Callable[..., HandlerResult]
@@ -67,13 +53,13 @@ _SKIPPED: Final = "8x"
 def handles(*names: str) -> Callable[[_Function], _Function]:
     """Register the decorated function as the handler of the named system calls.
 
-    The function receives the thread, followed by as many of the call's arguments as it declares.
+    The function receives the machine and the thread, followed by as many of the call's arguments as it declares.
     Annotate a C `int` as `Int`, so that the undefined upper half of its register is ignored. Each
     call also needs a row in `table.py`.
     """
 
     def register(function: _Function) -> _Function:
-        _thread, *parameters = inspect.signature(function).parameters.values()
+        _machine, _thread, *parameters = inspect.signature(function).parameters.values()
         formats_by_register = {
             index: _LOWER_HALF if parameter.annotation == Int else _WHOLE
             for index, parameter in zip(ARGUMENTS, parameters, strict=False)

@@ -40,16 +40,12 @@ from simharness.processes.tracer.abi.prctl import (
 from simharness.processes.tracer.abi.resource import RLIM_INFINITY, Rlimit
 from simharness.processes.tracer.abi.sysinfo import SysInfo
 from simharness.processes.tracer.abi.utsname import NEW_UTS_LEN, UtsName
-from simharness.processes.tracer.call_results import RUN
-from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
-from simharness.processes.tracer.threads import Thread
+from simharness.processes.tracer.call_results import RUN, NotSimulatedCallError
+from simharness.processes.tracer.calls.handler import handles
+from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.system_files import KERNEL_RELEASE, MEMORY_BYTES, OPEN_FILES, STACK_BYTES
+from simharness.processes.tracer.threads import USER_ID, HandlerResult, Thread
 
-USER_ID: Final = 1_000
-"""The uid and the gid of every process."""
-MEMORY_BYTES: Final = 8 << 30
-STACK_BYTES: Final = 8 << 20
-OPEN_FILES: Final = 65_536
-KERNEL_RELEASE: Final = "6.0.0"
 _DEFAULT_LIMITS: Final = {
     resource.RLIMIT_NOFILE: (OPEN_FILES, OPEN_FILES),
     resource.RLIMIT_STACK: (STACK_BYTES, RLIM_INFINITY),
@@ -71,12 +67,12 @@ _NICENESS_ZERO: Final = 20
 
 
 @handles("getuid", "geteuid", "getgid", "getegid", "setfsuid", "setfsgid")
-def _get_user_id(_thread: Thread) -> HandlerResult:
+def _get_user_id(_machine: Machine, _thread: Thread) -> HandlerResult:
     return USER_ID
 
 
 @handles("getresuid", "getresgid")
-def _get_all_user_ids(thread: Thread, real: int, effective: int, saved: int) -> HandlerResult:
+def _get_all_user_ids(_machine: Machine, thread: Thread, real: int, effective: int, saved: int) -> HandlerResult:
     for address in (real, effective, saved):
         UINT.store(thread, address, USER_ID)
     return 0
@@ -90,7 +86,7 @@ def keep_user(*ids: int) -> int:
 
 
 @handles("setuid", "setgid", "setreuid", "setregid", "setresuid", "setresgid")
-def _set_user(thread: Thread, first: Int, second: Int, third: Int) -> HandlerResult:
+def _set_user(_machine: Machine, thread: Thread, first: Int, second: Int, third: Int) -> HandlerResult:
     if thread.call_name in {"setresuid", "setresgid"}:
         return keep_user(first, second, third)
     if thread.call_name in {"setreuid", "setregid"}:
@@ -99,14 +95,14 @@ def _set_user(thread: Thread, first: Int, second: Int, third: Int) -> HandlerRes
 
 
 @handles("getgroups")
-def _getgroups(thread: Thread, size: Int, address: int) -> HandlerResult:
+def _getgroups(_machine: Machine, thread: Thread, size: Int, address: int) -> HandlerResult:
     if size:  # a size of 0 asks only for the number of groups
         UINT.store(thread, address, USER_ID)
     return 1
 
 
 @handles("capget")
-def _capget(thread: Thread, header: int, data: int) -> HandlerResult:
+def _capget(_machine: Machine, thread: Thread, header: int, data: int) -> HandlerResult:
     """Report that the process has no capabilities."""
     UINT.store(thread, header, LINUX_CAPABILITY_VERSION_3)
     if data:
@@ -115,10 +111,10 @@ def _capget(thread: Thread, header: int, data: int) -> HandlerResult:
 
 
 @handles("uname")
-def _uname(thread: Thread, address: int) -> HandlerResult:
+def _uname(machine: Machine, thread: Thread, address: int) -> HandlerResult:
     UtsName(
         sysname=b"Linux",
-        nodename=thread.machine.start.peer.encode()[:NEW_UTS_LEN],
+        nodename=machine.start.peer.encode()[:NEW_UTS_LEN],
         release=KERNEL_RELEASE.encode(),
         version=b"#1",
         machine=ARCHITECTURE.encode(),
@@ -128,16 +124,16 @@ def _uname(thread: Thread, address: int) -> HandlerResult:
 
 
 @handles("sysinfo")
-def _sysinfo(thread: Thread, address: int) -> HandlerResult:
-    uptime = thread.machine.scheduler.now_ns // 1_000_000_000
+def _sysinfo(_machine: Machine, thread: Thread, address: int) -> HandlerResult:
+    uptime = thread.scheduler.now_ns // 1_000_000_000
     SysInfo(uptime=uptime, totalram=MEMORY_BYTES, freeram=MEMORY_BYTES // 2, procs=1, mem_unit=1).write(thread, address)
     return 0
 
 
 @handles("prlimit64")
-def _prlimit(thread: Thread, pid: Int, kind: Int, new_at: int, old_at: int) -> HandlerResult:
+def _prlimit(machine: Machine, thread: Thread, pid: Int, kind: Int, new_at: int, old_at: int) -> HandlerResult:
     """Get or set a resource limit. Limits are remembered, but not enforced."""
-    target = thread.machine.processes.thread(pid) if pid else thread
+    target = machine.processes.thread(pid) if pid else thread
     limits = target.process.limits
     default = _DEFAULT_LIMITS.get(kind, (RLIM_INFINITY, RLIM_INFINITY))
     soft, hard = limits.get(kind, default)
@@ -153,28 +149,28 @@ def _prlimit(thread: Thread, pid: Int, kind: Int, new_at: int, old_at: int) -> H
 
 
 @handles("getrlimit", "setrlimit")
-def _rlimit(thread: Thread, kind: Int, address: int) -> HandlerResult:
+def _rlimit(machine: Machine, thread: Thread, kind: Int, address: int) -> HandlerResult:
     if thread.call_name == "setrlimit":
-        return _prlimit(thread, 0, kind, new_at=address, old_at=0)
-    return _prlimit(thread, 0, kind, new_at=0, old_at=address)
+        return _prlimit(machine, thread, 0, kind, new_at=address, old_at=0)
+    return _prlimit(machine, thread, 0, kind, new_at=0, old_at=address)
 
 
 @handles("sched_getaffinity")
-def _sched_getaffinity(thread: Thread, _pid: Int, _size: Int, address: int) -> HandlerResult:
+def _sched_getaffinity(_machine: Machine, thread: Thread, _pid: Int, _size: Int, address: int) -> HandlerResult:
     """Report one CPU. With more, runtimes would spin while waiting for a thread that cannot run."""
     ULONG.store(thread, address, 1)  # a mask with the bit of processor 0
     return ULONG.size
 
 
 @handles("getcpu")
-def _getcpu(thread: Thread, processor: int, node: int) -> HandlerResult:
+def _getcpu(_machine: Machine, thread: Thread, processor: int, node: int) -> HandlerResult:
     UINT.store(thread, processor, 0)
     UINT.store(thread, node, 0)
     return 0
 
 
 @handles("sched_getparam")
-def _sched_getparam(thread: Thread, _pid: Int, address: int) -> HandlerResult:
+def _sched_getparam(_machine: Machine, thread: Thread, _pid: Int, address: int) -> HandlerResult:
     INT.store(thread, address, 0)
     return 0
 
@@ -183,24 +179,24 @@ def _sched_getparam(thread: Thread, _pid: Int, address: int) -> HandlerResult:
     *("sched_setaffinity", "sched_setparam", "sched_setscheduler", "sched_getscheduler", "setpriority"),
     *("sched_get_priority_min", "sched_get_priority_max"),
 )
-def _ignore_priority(_thread: Thread) -> HandlerResult:
+def _ignore_priority(_machine: Machine, _thread: Thread) -> HandlerResult:
     """Succeed without effect. Priorities guarantee no thread order, and there is only one CPU."""
     return 0
 
 
 @handles("getpriority")
-def _getpriority(_thread: Thread) -> HandlerResult:
+def _getpriority(_machine: Machine, _thread: Thread) -> HandlerResult:
     return _NICENESS_ZERO
 
 
 @handles("personality")
-def _personality(_thread: Thread) -> HandlerResult:
+def _personality(_machine: Machine, _thread: Thread) -> HandlerResult:
     # Ignore the call, because it could turn address space randomisation back on.
     return 0
 
 
 @handles("prctl")
-def _prctl(thread: Thread, option: Int, argument: int) -> HandlerResult:
+def _prctl(_machine: Machine, thread: Thread, option: Int, argument: int) -> HandlerResult:
     # The tracer sends this signal itself, because the kernel would send it in real time.
     if option == PR_SET_PDEATHSIG:
         thread.process.parent_death_signal = argument

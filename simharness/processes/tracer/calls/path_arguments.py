@@ -15,6 +15,7 @@ from simharness.processes.containment.write_access import Change
 from simharness.processes.tracer.abi.native import SCRATCH_ADDRESS
 from simharness.processes.tracer.file_system import Location
 from simharness.processes.tracer.instructions import SCRATCH_BYTES
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.threads import Thread
 
 SLOT_BYTES: Final = SCRATCH_BYTES // 2
@@ -32,14 +33,14 @@ def policy_for_symlink(no_follow: int) -> Change:
     return Change.LINK if no_follow else Change.CONTENT
 
 
-def locate_argument(thread: Thread, directory: int, address: int, no_follow: int = 0) -> Location:
+def locate_argument(machine: Machine, thread: Thread, directory: int, address: int, no_follow: int = 0) -> Location:
     """Locate the path at `address`. A relative path starts at the descriptor `directory`."""
-    return thread.machine.files.locate(thread, thread.read_text(address), directory, policy_for_symlink(no_follow))
+    return machine.files.locate(thread, thread.read_text(address), directory, policy_for_symlink(no_follow))
 
 
-def real_status(thread: Thread, real: str, *, follows: bool = True) -> os.stat_result:
+def real_status(machine: Machine, real: str, *, follows: bool = True) -> os.stat_result:
     """Stat a file for the guest. Permissions on private directories apply even if the tracer is root."""
-    with without_overrides() if thread.machine.files.is_private(real) else nullcontext():
+    with without_overrides() if machine.files.is_private(real) else nullcontext():
         return os.stat(real, follow_symlinks=follows)  # noqa: PTH116  # faster
 
 

@@ -20,8 +20,9 @@ from simharness.processes.tracer.abi.c_types import ULONG, Int, aligned, as_int
 from simharness.processes.tracer.abi.poll import PollFd
 from simharness.processes.tracer.call_results import RESTART, RUN, CallAction
 from simharness.processes.tracer.calls import signals
-from simharness.processes.tracer.calls.handler import HandlerResult, handles
-from simharness.processes.tracer.threads import Thread, Wait, Waiting, Woken
+from simharness.processes.tracer.calls.handler import handles
+from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.threads import HandlerResult, Thread, Wait, Waiting, Woken
 
 _NS_PER_MS: Final = 1_000_000
 _NS_PER_MICROSECOND: Final = 1_000
@@ -30,9 +31,9 @@ _BITS_PER_WORD: Final = 8 * ULONG.size
 
 @handles("epoll_wait", "epoll_pwait")
 def _epoll_wait(
-    thread: Thread, descriptor: Int, events_at: int, count: Int, timeout_ms: Int, mask: int
+    machine: Machine, thread: Thread, descriptor: Int, events_at: int, count: Int, timeout_ms: Int, mask: int
 ) -> HandlerResult:
-    thread.machine.virtual_files.update()
+    machine.virtual_files.update()
     if not timeout_ms:
         return RUN
     go_runtime.detect_poller(thread, descriptor, events_at, count)
@@ -74,8 +75,8 @@ def _block(
 
 
 @handles("poll", "ppoll")
-def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int | CallAction]:
-    thread.machine.virtual_files.update()
+def _poll(machine: Machine, thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int | CallAction]:
+    machine.virtual_files.update()
     if thread.call_name == "poll":
         timeout_at = 0  # `poll` takes its timeout by value
         timeout_ms = as_int(timeout)
@@ -88,7 +89,7 @@ def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int
     # arm64 has no `pause` call, so C libraries use an empty `ppoll` instead.
     if thread.call_name == "ppoll" and not address and not timeout:
         thread.call_name = "pause"
-        return (yield from signals.pause(thread))
+        return (yield from signals.pause(machine, thread))
     descriptors = [(entry.fd, entry.events) for entry in PollFd.read_array(thread, address, count) if entry.fd >= 0]
     deadline_ns = thread.deadline_after(timeout_ns)
     result = yield from _block(thread, descriptors, deadline_ns)
@@ -98,9 +99,15 @@ def _poll(thread: Thread, address: int, count: Int, timeout: int) -> Waiting[int
 
 @handles("select", "pselect6")
 def _select(
-    thread: Thread, count: Int, read_set_at: int, write_set_at: int, except_set_at: int, timeout_at: int
+    machine: Machine,
+    thread: Thread,
+    count: Int,
+    read_set_at: int,
+    write_set_at: int,
+    except_set_at: int,
+    timeout_at: int,
 ) -> Waiting[int | CallAction]:
-    thread.machine.virtual_files.update()
+    machine.virtual_files.update()
     unit_ns = _NS_PER_MICROSECOND if thread.call_name == "select" else 1
     timeout_ns = thread.read_time(timeout_at, unit_ns) if timeout_at else None
     if timeout_ns == 0:
@@ -143,4 +150,4 @@ def _is_ready(thread: Thread, descriptor: int, event: int) -> bool:
 def _store_time_left(thread: Thread, address: int, deadline_ns: int | None, unit_ns: int) -> None:
     """Replace the remaining timeout, which the kernel measured in real time, with the virtual one."""
     if deadline_ns is not None:
-        thread.write_time(address, max(deadline_ns - thread.machine.scheduler.now_ns, 0), unit_ns)
+        thread.write_time(address, max(deadline_ns - thread.scheduler.now_ns, 0), unit_ns)

@@ -1,15 +1,9 @@
-"""Send and deliver signals to traced programs (*guests*), and handle the calls related to them.
+"""Deliver signals to traced programs (*guests*), and handle the calls related to them.
 
-Signals are real: the kernel queues them and runs their handlers. The tracer has two jobs. It
-translates between real process ids and the virtual ids that guests see. It also wakes threads that
-are blocked in a simulated wait, which the kernel regards as merely stopped.
-
-The tracer sometimes sends a signal in the kernel's name, such as SIGCHLD. Linux forbids forging the
-`si_code` of such a signal, so the code is *disguised* as a large negative number, and restored
-before the guest sees it.
+The kernel queues the signals and runs their handlers. The tracer translates between real process ids
+and the virtual ids that guests see, and undoes the disguise of the signals that it has sent itself.
 """
 
-import ctypes
 import errno
 import os
 import signal
@@ -19,72 +13,31 @@ from simharness.processes.net.errors import failure
 from simharness.processes.tracer.abi.c_types import Int
 from simharness.processes.tracer.abi.siginfo import SI_KERNEL, SI_QUEUE, SI_TKILL, SI_USER, SigInfo
 from simharness.processes.tracer.abi.signalfd import SignalfdSigInfo
-from simharness.processes.tracer.call_results import RESTART, RUN
-from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
-from simharness.processes.tracer.calls.identity import USER_ID
-from simharness.processes.tracer.ptrace import ThreadEndedError, system_call
-from simharness.processes.tracer.threads import INIT_ID, Blocking, Process, Thread, Wait, Waiting, Woken, signal_bit
+from simharness.processes.tracer.call_results import RESTART, RUN, NotSimulatedCallError
+from simharness.processes.tracer.calls.handler import handles
+from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.ptrace import ThreadEndedError
+from simharness.processes.tracer.signals import DISGUISE_OFFSET, notify, send
+from simharness.processes.tracer.threads import (
+    INIT_ID,
+    USER_ID,
+    Blocking,
+    HandlerResult,
+    Process,
+    Thread,
+    Wait,
+    Waiting,
+    Woken,
+    signal_bit,
+)
 
 _STOP_SIGNALS: Final = (signal.SIGSTOP, signal.SIGTSTP, signal.SIGTTIN, signal.SIGTTOU)
 _CODES_WITH_SENDER: Final = (SI_USER, SI_QUEUE, SI_TKILL)
 _ALL_PROCESSES: Final = -1
-_DISGUISE_OFFSET: Final = -1_000
-"""Added to an `si_code` to disguise it."""
-_MAX_DISGUISED_CODE: Final = _DISGUISE_OFFSET + SI_KERNEL
+_MAX_DISGUISED_CODE: Final = DISGUISE_OFFSET + SI_KERNEL
 
 
-def send(thread: Thread, number: int, info: bytes = b"", *, to_process: bool = True) -> None:
-    """Send a signal from the tracer to a thread's process, or to the thread itself.
-
-    `info` is the `siginfo_t` to deliver, or empty for a plain `kill`.
-    """
-    queue(thread, number, info, to_process=to_process)
-    notify(thread.process, number)
-
-
-def queue(thread: Thread, number: int, info: bytes, *, to_process: bool) -> None:
-    """Make a signal pending as `send` does, but wake no thread."""
-    thread.process.is_killed |= number == signal.SIGKILL
-    buffer = ctypes.create_string_buffer(info)
-    # The pid cannot be reused until the tracer has reaped the process.
-    pid = thread.process.pid
-    if to_process:
-        system_call("rt_sigqueueinfo" if info else "kill", pid, number, ctypes.addressof(buffer))
-    else:
-        system_call("rt_tgsigqueueinfo" if info else "tgkill", pid, thread.tid, number, ctypes.addressof(buffer))
-
-
-def notify(process: Process, number: int = 0) -> None:
-    """Wake the waiting threads that should react to a process's pending signals.
-
-    If `number` is SIGKILL, which ends even a stopped process, wait for the process to die instead.
-    """
-    if not process.threads:
-        return
-    machine = process.threads[0].machine
-    if number == signal.SIGKILL:
-        machine.processes.reap(process)
-        return
-    if number:
-        process.received_signals |= signal_bit(number)
-    process.may_have_signal = True
-    # A process-wide signal goes to the first thread that does not block it.
-    claimed = 0
-    for thread in process.threads:  # as on Linux, the main thread is preferred
-        wait = thread.wait
-        masks = thread.signal_masks()
-        if wait is not None and not wait.is_interruptible:
-            continue
-        pending = masks.own | (masks.shared & ~claimed)
-        claimed |= pending & ~masks.blocked
-        if wait is not None and pending:
-            # If the tracer polled a signalfd, the event would be lost. So let the guest check.
-            reads_signals = thread.call_name == "rt_sigtimedwait" or (process.has_signalfd and wait.descriptors)
-            if pending & masks.interrupting or reads_signals:
-                machine.scheduler.wake(thread, Woken.SIGNAL)
-
-
-def deliver(thread: Thread, number: int) -> None:
+def deliver(machine: Machine, thread: Thread, number: int) -> None:
     """Pass on the signal that a thread has stopped for, unless it would suspend the process."""
     if number in _STOP_SIGNALS or thread.restart is not None:
         masks = thread.signal_masks()
@@ -93,63 +46,55 @@ def deliver(thread: Thread, number: int) -> None:
             # A handler will run, so the interrupted call does not continue with its old deadline.
             thread.restart = None
         elif number in _STOP_SIGNALS and not masks.ignored & bit:
-            thread.machine.report_not_simulated(thread, f"signal {signal.Signals(number).name}")
+            machine.output.report_not_simulated(thread, f"signal {signal.Signals(number).name}")
             return
-    thread.set_signal_info(translated(thread, thread.signal_info()))
+    thread.set_signal_info(translated(machine, thread, thread.signal_info()))
     thread.signal = number
 
 
-def disguised(info: SigInfo) -> bytes:
-    """Encode a `siginfo_t` for `send`, disguising its code if Linux would reject it."""
-    copy = SigInfo.unpack(bytes(info))
-    if copy.code >= 0 or copy.code == SI_TKILL:
-        copy.code += _DISGUISE_OFFSET
-    return bytes(copy)
-
-
-def _check_sender(thread: Thread, info: SigInfo | SignalfdSigInfo) -> None:
+def _check_sender(machine: Machine, thread: Thread, info: SigInfo | SignalfdSigInfo) -> None:
     """Report a signal that was sent with `kill` from outside the simulation."""
-    is_outsider = info.pid not in {INIT_ID, os.getpid()} and thread.machine.processes.virtual_id(info.pid) == INIT_ID
+    is_outsider = info.pid not in {INIT_ID, os.getpid()} and machine.processes.virtual_id(info.pid) == INIT_ID
     if info.code == SI_USER and is_outsider and info.signo != signal.SIGCONT:
         thread.note_outside_signal(info.signo)
 
 
-def translated(thread: Thread, info: SigInfo) -> SigInfo:
+def translated(machine: Machine, thread: Thread, info: SigInfo) -> SigInfo:
     """Undo the disguise of `info` and make its ids virtual, in place. Return `info`."""
-    _check_sender(thread, info)
+    _check_sender(machine, thread, info)
     if info.code <= _MAX_DISGUISED_CODE:
-        info.code -= _DISGUISE_OFFSET
+        info.code -= DISGUISE_OFFSET
     if info.code in _CODES_WITH_SENDER:
-        info.pid = thread.machine.processes.virtual_id(info.pid)
+        info.pid = machine.processes.virtual_id(info.pid)
         info.uid = USER_ID
     return info
 
 
-def translate_read_info(thread: Thread, address: int) -> None:
+def translate_read_info(machine: Machine, thread: Thread, address: int) -> None:
     """Translate a signal that a guest has read from a signalfd."""
     info = SignalfdSigInfo.read(thread, address)
-    _check_sender(thread, info)
+    _check_sender(machine, thread, info)
     if info.code <= _MAX_DISGUISED_CODE:
-        info.code -= _DISGUISE_OFFSET
+        info.code -= DISGUISE_OFFSET
         # Linux decoded this as a queued signal, whose value overlaps a child's exit status.
         info.status = info.int
         info.int = 0
         info.ptr = 0
-    info.pid = thread.machine.processes.virtual_id(info.pid)
+    info.pid = machine.processes.virtual_id(info.pid)
     info.uid = USER_ID
     info.write(thread, address)
 
 
-def translate_stored_info(thread: Thread, address: int) -> None:
+def translate_stored_info(machine: Machine, thread: Thread, address: int) -> None:
     """Translate a `siginfo_t` that the kernel has stored in the guest, unless the pointer is null."""
     if address:
-        translated(thread, SigInfo.read(thread, address)).write(thread, address)
+        translated(machine, thread, SigInfo.read(thread, address)).write(thread, address)
 
 
 @handles("kill", "rt_sigqueueinfo")
-def _kill(thread: Thread, pid: Int, number: Int) -> HandlerResult:
+def _kill(machine: Machine, thread: Thread, pid: Int, number: Int) -> HandlerResult:
     """Signal a process or a process group."""
-    processes = thread.machine.processes
+    processes = machine.processes
     if pid == _ALL_PROCESSES:
         raise NotSimulatedCallError("a signal to all processes", errno.EPERM)
     if pid == INIT_ID:
@@ -177,16 +122,16 @@ def _kill(thread: Thread, pid: Int, number: Int) -> HandlerResult:
 
 
 @handles("tgkill", "rt_tgsigqueueinfo")
-def _tgkill(thread: Thread, pid: Int, tid: Int, number: Int) -> HandlerResult:
-    target = thread.machine.processes.thread(tid)
-    if thread.machine.processes.virtual_id(target.process.pid) != pid:
+def _tgkill(machine: Machine, thread: Thread, pid: Int, tid: Int, number: Int) -> HandlerResult:
+    target = machine.processes.thread(tid)
+    if target.process.id != pid:
         raise failure(errno.ESRCH)
     return _send_from_guest(thread, [target.process], number, target.process.pid, target.tid)
 
 
 @handles("tkill")
-def _tkill(thread: Thread, tid: Int, number: Int) -> HandlerResult:
-    target = thread.machine.processes.thread(tid)
+def _tkill(machine: Machine, thread: Thread, tid: Int, number: Int) -> HandlerResult:
+    target = machine.processes.thread(tid)
     return _send_from_guest(thread, [target.process], number, target.tid)
 
 
@@ -208,30 +153,30 @@ def _send_from_guest(thread: Thread, targets: list[Process], number: int, *real_
             notify(process, number)
         # Let a woken sibling thread run first, or the sender would take the signal itself.
         if any(other.woken is Woken.SIGNAL for other in thread.process.threads):
-            yield Wait(thread.machine.scheduler.now_ns, is_interruptible=False)
+            yield Wait(thread.scheduler.now_ns, is_interruptible=False)
     return result
 
 
 @handles("signalfd", "signalfd4")
-def _signalfd(thread: Thread) -> HandlerResult:
+def _signalfd(_machine: Machine, thread: Thread) -> HandlerResult:
     thread.process.has_signalfd = True
     return RUN
 
 
 @handles("pause", "rt_sigsuspend")
-def pause(thread: Thread) -> Blocking:
+def pause(_machine: Machine, thread: Thread) -> Blocking:
     """Wait for a signal."""
     thread.process.may_have_signal = True  # the kernel sends SIGPIPE by itself, and it may be pending
     return thread.block(())
 
 
 @handles("rt_sigtimedwait")
-def _sigtimedwait(thread: Thread, signals: int, info: int, timeout_at: int) -> Blocking:
+def _sigtimedwait(machine: Machine, thread: Thread, signals: int, info: int, timeout_at: int) -> Blocking:
     timeout_ns = thread.read_time(timeout_at) if timeout_at else None
     # Unlike `poll`, this call starts its timer even if it is about to give up. That timer could expire in real time,
     # so the kernel gets a null pointer, which means no timeout. A timeout of zero starts no timer.
     kernel_timeout_at = timeout_at if timeout_ns == 0 else 0
     result = yield from thread.block((), thread.deadline_after(timeout_ns), signals, info, kernel_timeout_at)
     if result is not RESTART and result > 0:
-        translate_stored_info(thread, info)
+        translate_stored_info(machine, thread, info)
     return result

@@ -28,6 +28,7 @@ from simharness.processes.net.names import MAPPED_PREFIX, as_ipv6
 from simharness.processes.net.open_file import FAILED, HUNG_UP, READABLE, WRITABLE
 from simharness.processes.net.socket_files import DatagramSocket, InternetSocket, StreamSocket
 from simharness.processes.net.stream import Endpoint
+from simharness.processes.tracer import signals
 from simharness.processes.tracer.abi.c_types import INT, LONG, USHORT, Int, aligned
 from simharness.processes.tracer.abi.inet import SockAddrIn, SockAddrIn6
 from simharness.processes.tracer.abi.native import SCRATCH_ADDRESS
@@ -71,12 +72,11 @@ from simharness.processes.tracer.abi.socket_names import (
     OPTION_NAMES_BY_LEVEL,
 )
 from simharness.processes.tracer.abi.time import Timeval
-from simharness.processes.tracer.call_results import DONE, RESTART, RUN
-from simharness.processes.tracer.calls import signals
-from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
-from simharness.processes.tracer.calls.identity import USER_ID
+from simharness.processes.tracer.call_results import DONE, RESTART, RUN, NotSimulatedCallError
+from simharness.processes.tracer.calls.handler import handles
 from simharness.processes.tracer.interfaces import NetlinkSocket
-from simharness.processes.tracer.threads import Blocking, Thread, Wait, Waiting, Woken
+from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.threads import USER_ID, Blocking, HandlerResult, Thread, Wait, Waiting, Woken
 from simharness.processes.tracer.virtual_files import VirtualFile, guest_socket, link_of
 
 _UNIX_FAMILY: Final = USHORT.pack(socket.AF_UNIX)
@@ -124,11 +124,11 @@ def timeout_ns_of(thread: Thread, descriptor: int, event: int) -> int | None:
     return None if timeout_ns == 0 else timeout_ns
 
 
-def read_control_messages(thread: Thread, descriptor: int, header: MsgHdr) -> list[ControlMessage]:
+def read_control_messages(machine: Machine, thread: Thread, descriptor: int, header: MsgHdr) -> list[ControlMessage]:
     """Return the control messages of `sendmsg`, or refuse the call if the effect of one is not simulated."""
     if not header.controllen:
         return []
-    is_real = thread.machine.virtual_files.find(thread, descriptor) is None
+    is_real = machine.virtual_files.find(thread, descriptor) is None
     data = thread.read(header.control, header.controllen)
     messages = []
     while len(data) >= CMsgHdr.SIZE:
@@ -177,7 +177,7 @@ def _wait_for_more(thread: Thread, descriptor: int, virtual: VirtualFile, event:
     virtual.show(thread, descriptor)
     if thread.has_signal():
         return False
-    deadline_ns = thread.machine.scheduler.now_ns + timeout_ns if timeout_ns else None
+    deadline_ns = thread.scheduler.now_ns + timeout_ns if timeout_ns else None
     with guest_socket(thread, descriptor):  # keeps the file open during the wait
         woken = yield Wait(deadline_ns, lambda: file.readiness() & (event | _FAILED_OR_HUNG_UP))
     return woken is Woken.READY and file.readiness() & (event | FAILED) == event
@@ -257,6 +257,7 @@ def _update_message_header(
 
 
 def send(
+    machine: Machine,
     thread: Thread,
     descriptor: int,
     virtual: VirtualFile,
@@ -267,7 +268,6 @@ def send(
 ) -> Waiting[int]:
     """Write to a virtual file. `target` is a `struct sockaddr`, or empty. As on Linux, TCP has no use for `control`."""
     file = virtual.file
-    machine = thread.machine
     _refuse_flags(flags)
     if isinstance(file, DatagramSocket):
         endpoint = _unpack_address(target) if target else file.remote
@@ -329,14 +329,14 @@ def _store_with_length(thread: Thread, address: int, length_at: int, data: bytes
     return 0
 
 
-def _real_unix_name(thread: Thread, name: bytes, *, creates: bool = False) -> bytes:
+def _real_unix_name(machine: Machine, thread: Thread, name: bytes, *, creates: bool = False) -> bytes:
     """Translate a guest's `struct sockaddr_un`, so that it cannot name a socket outside the machine."""
-    files = thread.machine.files
+    files = machine.files
     path = name[_PATH_OFFSET:]
     if path.startswith(b"\0"):
         real = _UNIX_FAMILY + files.abstract_prefix + path
     elif not path:  # Linux would choose an abstract name of five random hexadecimal digits
-        real = _UNIX_FAMILY + files.abstract_prefix + b"\0%05x" % thread.machine.random.getrandbits(20)
+        real = _UNIX_FAMILY + files.abstract_prefix + b"\0%05x" % machine.random.getrandbits(20)
     else:
         guest_path = os.fsdecode(path.partition(b"\0")[0])
         real = _UNIX_FAMILY + os.fsencode(files.socket_path(thread, guest_path, creates=creates))
@@ -345,9 +345,9 @@ def _real_unix_name(thread: Thread, name: bytes, *, creates: bool = False) -> by
     return real
 
 
-def _guest_unix_name(thread: Thread, path: str | bytes) -> bytes:
+def _guest_unix_name(machine: Machine, path: str | bytes) -> bytes:
     """Return the guest's `struct sockaddr_un` for a real path (str) or abstract name (bytes)."""
-    files = thread.machine.files
+    files = machine.files
     if isinstance(path, bytes):
         return _UNIX_FAMILY + path.removeprefix(files.abstract_prefix)
     return _UNIX_FAMILY + (os.fsencode(files.guest_path(path)) + b"\0" if path else b"")
@@ -358,7 +358,7 @@ def capacity_of(thread: Thread, address: int, length_at: int) -> int:
     return INT.read(thread, length_at) if address else 0
 
 
-def translate_unix_name(thread: Thread, address: int, length_at: int, capacity: int) -> None:
+def translate_unix_name(machine: Machine, thread: Thread, address: int, length_at: int, capacity: int) -> None:
     """Translate the Unix socket name that the kernel has written to a buffer of `capacity` bytes."""
     if not address:
         return
@@ -368,9 +368,9 @@ def translate_unix_name(thread: Thread, address: int, length_at: int, capacity: 
     # A truncated name cannot be translated, so report it as empty.
     path = thread.read(address, length)[_PATH_OFFSET:] if length <= capacity else b""
     if path.startswith(b"\0"):
-        name = _guest_unix_name(thread, path)
+        name = _guest_unix_name(machine, path)
     else:
-        name = _guest_unix_name(thread, os.fsdecode(path.partition(b"\0")[0]))
+        name = _guest_unix_name(machine, os.fsdecode(path.partition(b"\0")[0]))
     # The padding erases the rest of the real name.
     thread.write(address, name.ljust(length, b"\0")[:capacity])
     INT.store(thread, length_at, len(name))
@@ -380,18 +380,17 @@ def translate_unix_name(thread: Thread, address: int, length_at: int, capacity: 
 
 
 @handles("socket")
-def _socket(thread: Thread, family: Int, kind: Int, protocol: Int) -> HandlerResult:
-    machine = thread.machine
+def _socket(machine: Machine, thread: Thread, family: Int, kind: Int, protocol: Int) -> HandlerResult:
     if family == socket.AF_UNIX:
         return RUN
     if family == socket.AF_NETLINK and protocol == socket.NETLINK_ROUTE:
-        pid = machine.processes.virtual_id(thread.process.pid)
+        pid = thread.process.id
         return machine.virtual_files.open(thread, NetlinkSocket(machine.interfaces, pid), kind)
     if family == socket.AF_NETLINK:
         name = NETLINK_FAMILY_NAMES.get(protocol, protocol)
-        raise _refusal(thread, f"the netlink family {name}", errno.EPROTONOSUPPORT)
+        raise _refusal(machine, thread, f"the netlink family {name}", errno.EPROTONOSUPPORT)
     if family not in {socket.AF_INET, socket.AF_INET6}:
-        raise _refusal(thread, f"the socket family {FAMILY_NAMES.get(family, family)}", errno.EAFNOSUPPORT)
+        raise _refusal(machine, thread, f"the socket family {FAMILY_NAMES.get(family, family)}", errno.EAFNOSUPPORT)
     file: InternetSocket
     if kind & SOCK_TYPE_MASK == socket.SOCK_STREAM and protocol in {0, socket.IPPROTO_TCP}:
         file = StreamSocket(machine.stack)
@@ -400,26 +399,26 @@ def _socket(thread: Thread, family: Int, kind: Int, protocol: Int) -> HandlerRes
     elif kind & SOCK_TYPE_MASK == socket.SOCK_RAW:
         raise failure(errno.EPERM)
     elif protocol in IP_PROTOCOL_NAMES:
-        raise _refusal(thread, f"the protocol {IP_PROTOCOL_NAMES[protocol]}", errno.EPROTONOSUPPORT)
+        raise _refusal(machine, thread, f"the protocol {IP_PROTOCOL_NAMES[protocol]}", errno.EPROTONOSUPPORT)
     else:  # such as Multipath TCP, which Go tries for each listener before it falls back to TCP
         raise failure(errno.EPROTONOSUPPORT)
     file.family = family
     return machine.virtual_files.open(thread, file, kind)
 
 
-def _refusal(thread: Thread, what: str, code: int) -> OSError:
+def _refusal(machine: Machine, thread: Thread, what: str, code: int) -> OSError:
     """Record that a feature is not simulated, and return the error of a kernel that lacks it.
 
     Servers must tolerate such a kernel, so the run does not fail. But a server may give up or drop a
     connection over the error, without saying why.
     """
-    thread.machine.report_not_simulated(thread, what, is_refused=True)
+    machine.output.report_not_simulated(thread, what, is_refused=True)
     return failure(code)
 
 
-def _option_refusal(thread: Thread, level: int, option: int) -> OSError:
+def _option_refusal(machine: Machine, thread: Thread, level: int, option: int) -> OSError:
     name = OPTION_NAMES_BY_LEVEL.get(level, {}).get(option, f"{option} of level {level}")
-    return _refusal(thread, f"the socket option {name}", errno.ENOPROTOOPT)
+    return _refusal(machine, thread, f"the socket option {name}", errno.ENOPROTOOPT)
 
 
 def _read_address(thread: Thread, address: int, length: int) -> bytes:
@@ -428,24 +427,24 @@ def _read_address(thread: Thread, address: int, length: int) -> bytes:
     return thread.read(address, length)
 
 
-def store_real_name(thread: Thread, name: bytes, *, creates: bool = False) -> tuple[int, int]:
+def store_real_name(machine: Machine, thread: Thread, name: bytes, *, creates: bool = False) -> tuple[int, int]:
     """Put the real form of a `struct sockaddr_un` into the guest's memory. Return its address and its length."""
-    real = _real_unix_name(thread, name, creates=creates)
+    real = _real_unix_name(machine, thread, name, creates=creates)
     thread.write(SCRATCH_ADDRESS, real)
     return SCRATCH_ADDRESS, len(real)
 
 
 @handles("bind")
-def _bind(thread: Thread, descriptor: Int, address: int, length: Int) -> HandlerResult:
-    files = thread.machine.virtual_files
+def _bind(machine: Machine, thread: Thread, descriptor: Int, address: int, length: Int) -> HandlerResult:
+    files = machine.virtual_files
     name = _read_address(thread, address, length)
     # The tracer does not see `close`, so look for closed sockets now to free their ports.
     files.update()
     virtual = files.find(thread, descriptor)
     if virtual is None:
-        result = thread.run(descriptor, *store_real_name(thread, name, creates=True))
+        result = thread.run(descriptor, *store_real_name(machine, thread, name, creates=True))
         if not result:
-            thread.machine.files.note_bound()
+            machine.files.note_bound()
         return result
     if isinstance(virtual.file, InternetSocket):
         virtual.file.bind(_unpack_address(name))
@@ -453,9 +452,9 @@ def _bind(thread: Thread, descriptor: Int, address: int, length: Int) -> Handler
 
 
 @handles("listen")
-def _listen(thread: Thread, descriptor: Int, backlog: Int) -> HandlerResult:
+def _listen(machine: Machine, thread: Thread, descriptor: Int, backlog: Int) -> HandlerResult:
     thread.process.is_worker = True
-    virtual = thread.machine.virtual_files.find(thread, descriptor)
+    virtual = machine.virtual_files.find(thread, descriptor)
     if virtual is None:
         return RUN
     _require_stream(virtual).listen(backlog if backlog >= 0 else socket.SOMAXCONN)
@@ -470,16 +469,16 @@ def _require_stream(virtual: VirtualFile) -> StreamSocket:
 
 
 @handles("accept", "accept4")
-def _accept(thread: Thread, descriptor: Int, address: int, length_at: int, flags: Int) -> Blocking:
+def _accept(machine: Machine, thread: Thread, descriptor: Int, address: int, length_at: int, flags: Int) -> Blocking:
     thread.process.is_worker = True
-    files = thread.machine.virtual_files
+    files = machine.virtual_files
     virtual = files.find(thread, descriptor)
     if virtual is None:
         deadline_ns = thread.deadline_after(timeout_ns_of(thread, descriptor, select.POLLIN))
         capacity = capacity_of(thread, address, length_at)
         result = yield from thread.block(((descriptor, select.POLLIN),), deadline_ns)
         if result is not RESTART and result >= 0:
-            translate_unix_name(thread, address, length_at, capacity)
+            translate_unix_name(machine, thread, address, length_at, capacity)
         return result
     yield from _wait_until_ready(thread, descriptor, virtual, READABLE)
     accepted = _require_stream(virtual).accept()
@@ -490,14 +489,14 @@ def _accept(thread: Thread, descriptor: Int, address: int, length_at: int, flags
 
 
 @handles("connect")
-def _connect(thread: Thread, descriptor: Int, address: int, length: Int) -> Blocking:
-    files = thread.machine.virtual_files
+def _connect(machine: Machine, thread: Thread, descriptor: Int, address: int, length: Int) -> Blocking:
+    files = machine.virtual_files
     name = _read_address(thread, address, length)
     # Look for closed sockets first, because a closed listener must refuse the connection.
     files.update()
     virtual = files.find(thread, descriptor)
     if virtual is None:
-        return (yield from thread.retry(None, descriptor, *store_real_name(thread, name)))
+        return (yield from thread.retry(None, descriptor, *store_real_name(machine, thread, name)))
     file = virtual.file
     if isinstance(file, DatagramSocket):
         disconnects = SockAddr.unpack(name).family == socket.AF_UNSPEC
@@ -537,8 +536,8 @@ def _wait_until_connected(thread: Thread, descriptor: int, virtual: VirtualFile,
 
 
 @handles("shutdown")
-def _shutdown(thread: Thread, descriptor: Int, how: Int) -> HandlerResult:
-    virtual = thread.machine.virtual_files.find(thread, descriptor)
+def _shutdown(machine: Machine, thread: Thread, descriptor: Int, how: Int) -> HandlerResult:
+    virtual = machine.virtual_files.find(thread, descriptor)
     if virtual is None:
         return RUN
     if not isinstance(virtual.file, StreamSocket):
@@ -549,12 +548,12 @@ def _shutdown(thread: Thread, descriptor: Int, how: Int) -> HandlerResult:
 
 
 @handles("getsockname", "getpeername")
-def _get_name(thread: Thread, descriptor: Int, address: int, length_at: int) -> HandlerResult:
-    virtual = thread.machine.virtual_files.find(thread, descriptor)
+def _get_name(machine: Machine, thread: Thread, descriptor: Int, address: int, length_at: int) -> HandlerResult:
+    virtual = machine.virtual_files.find(thread, descriptor)
     wants_local = thread.call_name == "getsockname"
     if virtual is None:
         with guest_socket(thread, descriptor) as sock:
-            name = _guest_unix_name(thread, sock.getsockname() if wants_local else sock.getpeername())
+            name = _guest_unix_name(machine, sock.getsockname() if wants_local else sock.getpeername())
     elif isinstance(file := virtual.file, InternetSocket):
         name = _pack_address(file.family, file.local if wants_local else file.remote)
     elif isinstance(file, NetlinkSocket):
@@ -564,40 +563,42 @@ def _get_name(thread: Thread, descriptor: Int, address: int, length_at: int) -> 
     return _store_with_length(thread, address, length_at, name)
 
 
-def _option_name(thread: Thread, level: int, option: int, value: int | bytes | None = None) -> str:
+def _option_name(machine: Machine, thread: Thread, level: int, option: int, value: int | bytes | None = None) -> str:
     try:
         return socket_options.name_of(level, option, value)
     except socket_options.UnknownOptionError:
-        raise _option_refusal(thread, level, option) from None
+        raise _option_refusal(machine, thread, level, option) from None
 
 
 @handles("setsockopt")
-def _setsockopt(thread: Thread, descriptor: Int, level: Int, option: Int, address: int, length: Int) -> HandlerResult:
-    virtual = thread.machine.virtual_files.find(thread, descriptor)
+def _setsockopt(
+    machine: Machine, thread: Thread, descriptor: Int, level: Int, option: Int, address: int, length: Int
+) -> HandlerResult:
+    virtual = machine.virtual_files.find(thread, descriptor)
     if virtual is None:
         if level == socket.SOL_SOCKET and option in _REAL_CONTROL_OPTIONS:
-            raise _option_refusal(thread, level, option)
+            raise _option_refusal(machine, thread, level, option)
         return RUN
     value = thread.read(address, min(length, _MAX_OPTION_BYTES)) if length > 0 else b""
-    virtual.file.set_option(_option_name(thread, level, option, value), value, thread.machine.stack.groups)
+    virtual.file.set_option(_option_name(machine, thread, level, option, value), value, machine.stack.groups)
     return 0
 
 
 @handles("getsockopt")
 def _getsockopt(
-    thread: Thread, descriptor: Int, level: Int, option: Int, address: int, length_at: int
+    machine: Machine, thread: Thread, descriptor: Int, level: Int, option: Int, address: int, length_at: int
 ) -> HandlerResult:
-    virtual = thread.machine.virtual_files.find(thread, descriptor)
+    virtual = machine.virtual_files.find(thread, descriptor)
     if virtual is None:
         if level == socket.SOL_SOCKET and option in _REAL_VALUE_OPTIONS:
-            raise _option_refusal(thread, level, option)
+            raise _option_refusal(machine, thread, level, option)
         if not thread.run() and (level, option) == (socket.SOL_SOCKET, socket.SO_PEERCRED):
-            pid = thread.machine.processes.virtual_id(Ucred.read(thread, address).pid)
+            pid = machine.processes.virtual_id(Ucred.read(thread, address).pid)
             # After a snapshot the kernel reports the tracer, which reconnected the socket.
-            pid = thread.machine.files.peer_ids.get(link_of(thread, descriptor), pid)
+            pid = machine.files.peer_ids.get(link_of(thread, descriptor), pid)
             Ucred(pid=pid, uid=USER_ID, gid=USER_ID).write(thread, address)
         return DONE
-    value = virtual.file.option(_option_name(thread, level, option))
+    value = virtual.file.option(_option_name(machine, thread, level, option))
     virtual.show(thread, descriptor)
     data = INT.pack(value) if isinstance(value, int) else value
     return _store_with_length(thread, address, length_at, data[: INT.read(thread, length_at)])

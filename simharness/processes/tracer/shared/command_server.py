@@ -138,7 +138,7 @@ def _run(words: list[str], env: dict[str, str]) -> tuple[int, bytes, bytes]:
 class _Output:
     """A pipe that captures a command's standard output or error.
 
-    The tracer also records what is written to it as the peer's output. See `captured_output.py`.
+    The tracer also records what is written to it as the peer's output. See `tracer/output.py`.
     """
 
     def __init__(self, descriptor: int, stream: str) -> None:

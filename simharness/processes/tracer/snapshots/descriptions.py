@@ -20,21 +20,19 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from mmap import PAGESIZE
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
+from typing import Final, NamedTuple, NoReturn
 
 from simharness.processes.tracer.abi.c_types import INT, ULONG
 from simharness.processes.tracer.abi.fcntl import F_ADD_SEALS, F_GET_SEALS, F_GETPIPE_SZ, F_SETPIPE_SZ
 from simharness.processes.tracer.abi.ioctl import FIONREAD
 from simharness.processes.tracer.abi.mman import MFD_ALLOW_SEALING
 from simharness.processes.tracer.abi.native import O_LARGEFILE
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.ptrace import system_call
 from simharness.processes.tracer.shared.peer_disk import FileKey, PeerDisk, key_of, remove
 from simharness.processes.tracer.snapshots.contents import Content, Store, open_despite_mode
 from simharness.processes.tracer.snapshots.guest_calls import CannotCopyError
 from simharness.processes.tracer.threads import Process
-
-if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
 
 # How the links in `/proc/PID/fd` mark a deleted file and a file made by `memfd_create`.
 DELETED: Final = " (deleted)"
@@ -63,7 +61,7 @@ class Rebuild(NamedTuple):
 class FoundFile(NamedTuple):
     """An open file that was found in a guest, before its kind is known."""
 
-    machine: "Machine"
+    machine: Machine
     process: Process
     """The oldest process that has the file open."""
     descriptor: int

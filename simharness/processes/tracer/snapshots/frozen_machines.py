@@ -29,7 +29,9 @@ class FrozenMachines:
     """
 
     def __init__(self, machines: Collection[Machine], disks: Iterable[PeerDisk], directory: str) -> None:
-        self._processes = [FrozenProcess(process) for machine in machines for process in machine.processes.alive]
+        self._processes = [
+            FrozenProcess(machine, process) for machine in machines for process in machine.processes.alive
+        ]
         self._resources = SavedResources(machines, disks, directory)
 
     def park(self) -> None:

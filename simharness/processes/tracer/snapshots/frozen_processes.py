@@ -22,6 +22,7 @@ from simharness.processes.tracer.abi.sched import (
     CLONE_VM,
 )
 from simharness.processes.tracer.instructions import SCRATCH_BYTES
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.snapshots.frozen_threads import FrozenThread
 from simharness.processes.tracer.snapshots.guest_calls import CannotCopyError, call_in
 from simharness.processes.tracer.snapshots.parking import park, prepare_to_park, unpark
@@ -57,7 +58,7 @@ class FrozenProcess:
         CannotCopyError: If the process cannot be copied exactly.
     """
 
-    def __init__(self, process: Process) -> None:
+    def __init__(self, machine: Machine, process: Process) -> None:
         # A thread that calls `vfork` stays inside the kernel until it is next scheduled.
         # `call_address` is 0 between `execve` and the new program's first system call.
         in_vfork = any(thread.call and thread.call_name in {"clone", "vfork"} for thread in process.threads)
@@ -66,8 +67,9 @@ class FrozenProcess:
         if process.has_unusual_sharing:
             raise CannotCopyError(f"{process.name} uses `clone` for something between a thread and a process")
         self.process = process
+        self._process_table = machine.processes
         self._main = process.threads[0]
-        self._threads = [FrozenThread(thread) for thread in process.threads]
+        self._threads = [FrozenThread(machine, thread) for thread in process.threads]
         self._advice = _read_fork_advice(process)
         # Injected calls overwrite the scratch memory.
         self._scratch = self._main.read(SCRATCH_ADDRESS, SCRATCH_BYTES)
@@ -92,7 +94,7 @@ class FrozenProcess:
         os.sched_setaffinity(main.tid, os.sched_getaffinity(0))
         pid = call_in(main, "clone", CLONE_PARENT | signal.SIGCHLD, 0)
         park(main)
-        main.machine.processes.replace_thread(main, pid)
+        self._process_table.replace_thread(main, pid)
         self.process.replace_by_copy(pid)
 
     def finish_copy(self) -> None:
@@ -101,7 +103,7 @@ class FrozenProcess:
         for advice in self._advice:
             call_in(main, "madvise", advice.start, advice.size, advice.exclude)
         for thread in self.process.threads[1:]:
-            main.machine.processes.replace_thread(thread, call_in(main, "clone", _THREAD_FLAGS, 0))
+            self._process_table.replace_thread(thread, call_in(main, "clone", _THREAD_FLAGS, 0))
         for frozen in self._threads:
             frozen.restore_settings(self._threads[0])
             frozen.restore_stop()

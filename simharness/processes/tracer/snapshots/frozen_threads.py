@@ -8,6 +8,7 @@ uses this module to make them continue exactly as the originals would have.
 import ctypes
 from typing import Final
 
+from simharness.processes.tracer import signals
 from simharness.processes.tracer.abi.c_types import ULONG
 from simharness.processes.tracer.abi.native import ARGUMENTS, IS_ARM
 from simharness.processes.tracer.abi.prctl import (
@@ -19,7 +20,8 @@ from simharness.processes.tracer.abi.prctl import (
 )
 from simharness.processes.tracer.abi.siginfo import SigInfo, SignalStack
 from simharness.processes.tracer.abi.x86_64 import can_set_extended_state
-from simharness.processes.tracer.calls import signals
+from simharness.processes.tracer.calls.signals import translated
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.ptrace import CALL_STOP, system_call
 from simharness.processes.tracer.snapshots.guest_calls import BUFFER, CannotCopyError, call_in, point_at_call
 from simharness.processes.tracer.threads import ALL_SIGNALS, Thread, signal_bit
@@ -38,7 +40,7 @@ class FrozenThread:
         CannotCopyError: If the thread cannot be copied exactly.
     """
 
-    def __init__(self, thread: Thread) -> None:
+    def __init__(self, machine: Machine, thread: Thread) -> None:
         self.thread = thread
         self._is_before_call = thread.is_before_call
         # `thread.registers` is the tracer's cache and may differ from the kernel's values. Save
@@ -55,9 +57,9 @@ class FrozenThread:
         # The two masks differ while a call such as `ppoll` has installed a temporary mask.
         self._mask = thread.blocked_signals()
         self._temporary_mask = masks.blocked
-        self._thread_signals = _read_pending_signals(thread, masks.own, of_process=False)
+        self._thread_signals = _read_pending_signals(machine, thread, masks.own, of_process=False)
         is_main = thread.tid == thread.process.pid
-        self._process_signals = _read_pending_signals(thread, masks.shared, of_process=True) if is_main else []
+        self._process_signals = _read_pending_signals(machine, thread, masks.shared, of_process=True) if is_main else []
 
         self.name = thread.process.read_file(f"task/{thread.tid}/comm").removesuffix(b"\n")
         head = ctypes.c_long()
@@ -130,7 +132,7 @@ class FrozenThread:
             signals.queue(self.thread, info.signo, signals.disguised(info), to_process=True)
 
 
-def _read_pending_signals(thread: Thread, mask: int, *, of_process: bool) -> list[SigInfo]:
+def _read_pending_signals(machine: Machine, thread: Thread, mask: int, *, of_process: bool) -> list[SigInfo]:
     """Return the details of the signals in `mask`, as the program would receive them."""
     infos = thread.pending_signals(of_process=of_process) if mask else []
     described_mask = 0
@@ -139,4 +141,4 @@ def _read_pending_signals(thread: Thread, mask: int, *, of_process: bool) -> lis
     # Linux drops a signal's details when the user has too many signals queued.
     if described_mask != mask:
         raise CannotCopyError(f"{thread.process.name} has a pending signal whose sender is unknown")
-    return [signals.translated(thread, info) for info in infos]
+    return [translated(machine, thread, info) for info in infos]

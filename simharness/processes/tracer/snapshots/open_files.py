@@ -21,12 +21,13 @@ import socket
 import stat
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from simharness.processes.tracer.abi.c_types import INT_MAX
 from simharness.processes.tracer.abi.fcntl import F_OFD_SETLK, F_SETFD, F_SETLK, F_UNLCK, Flock
 from simharness.processes.tracer.abi.kcmp import KCMP_FILE
 from simharness.processes.tracer.abi.socket import IoVec, MsgHdr
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.ptrace import system_call
 from simharness.processes.tracer.shared.peer_disk import FileKey, key_of
 from simharness.processes.tracer.snapshots import epolls, inotify
@@ -51,9 +52,6 @@ from simharness.processes.tracer.snapshots.guest_calls import BUFFER, CannotCopy
 from simharness.processes.tracer.snapshots.locks import Lock, acquire_locks, parse_locks
 from simharness.processes.tracer.snapshots.unix_sockets import SavedUnixSocket
 from simharness.processes.tracer.threads import Process
-
-if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
 
 _CLASSES_BY_LINK: Final[dict[str, type[Description]]] = {
     "anon_inode:[eventfd]": EventFile,
@@ -100,7 +98,7 @@ def own_descriptors() -> dict[int, str]:
     return links
 
 
-def check_before_reading(machine: "Machine") -> None:
+def check_before_reading(machine: Machine) -> None:
     """Raise CannotCopyError if reading the disk would be pointless, or would trigger inotify events."""
     if machine.start.template.writable:
         raise CannotCopyError(f"{machine.start.peer} may change real files, by the setting `writable`")
@@ -127,7 +125,7 @@ class SavedFiles:
         CannotCopyError: If a file cannot be copied.
     """
 
-    def __init__(self, machine: "Machine", disk: SavedDisk, tracer_links: dict[int, str], originals: ExitStack) -> None:
+    def __init__(self, machine: Machine, disk: SavedDisk, tracer_links: dict[int, str], originals: ExitStack) -> None:
         self._machine = machine
         self._disk = disk
         self._originals = originals

@@ -9,8 +9,8 @@ Python objects, so forking the tracer copies them.
 import os
 from collections.abc import Iterable
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
 
+from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.shared.peer_disk import PeerDisk
 from simharness.processes.tracer.snapshots.contents import Store
 from simharness.processes.tracer.snapshots.descriptions import Rebuild
@@ -18,9 +18,6 @@ from simharness.processes.tracer.snapshots.disks import SavedDisk
 from simharness.processes.tracer.snapshots.guest_calls import CannotCopyError
 from simharness.processes.tracer.snapshots.mappings import SavedMappings
 from simharness.processes.tracer.snapshots.open_files import SavedFiles, check_before_reading, own_descriptors
-
-if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import Machine
 
 
 class SavedResources:
@@ -39,7 +36,7 @@ class SavedResources:
         CannotCopyError: If something cannot be copied exactly.
     """
 
-    def __init__(self, machines: Iterable["Machine"], disks: Iterable[PeerDisk], directory: str) -> None:
+    def __init__(self, machines: Iterable[Machine], disks: Iterable[PeerDisk], directory: str) -> None:
         machines = list(machines)
         tracer_links = own_descriptors()
         self._store = Store(directory)

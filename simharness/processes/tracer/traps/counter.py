@@ -12,6 +12,6 @@ FREQUENCY_HZ: Final = _COUNTS_PER_NS * 1_000_000_000
 
 def read_counter(thread: Thread) -> int:
     """Advance the machine's clock by the cost of a read, and return the counter's value."""
-    scheduler = thread.machine.scheduler
+    scheduler = thread.scheduler
     scheduler.now_ns += _READ_NS
     return _COUNTS_PER_NS * scheduler.now_ns
