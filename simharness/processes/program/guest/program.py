@@ -17,7 +17,6 @@ import gc
 import importlib
 import inspect
 import os
-import runpy
 import sys
 import threading
 import traceback
@@ -42,6 +41,7 @@ from simharness.processes.guest import (
 from simharness.processes.guest.debugger import Debugger
 from simharness.processes.guest.failures import Failures, cause_of_exit
 from simharness.processes.guest.inspection import Reason, inspect_process
+from simharness.processes.guest.main_module import exit_message, exit_status, run_main
 from simharness.processes.guest.outage_errors import declare_outage_errors, declared_outage_errors
 from simharness.processes.guest.sharing import ImportWatch
 from simharness.processes.guest.thread_tracing import trace_threads
@@ -67,8 +67,6 @@ if TYPE_CHECKING:
 
 _SIGNAL_STATUS: Final = 128
 """By convention, a program that ends because of signal N exits with this status plus N."""
-_STATUS_MASK: Final = 0xFF
-"""The kernel keeps one byte of an exit status, so `sys.exit(-1)` gives 255."""
 _decode_start = msgspec.msgpack.Decoder(ProgramStart).decode
 
 
@@ -159,7 +157,12 @@ class Program:
             )
             raise DisconnectedError from error  # the fork server's code then exits quietly
         self._scheduler.resumed()  # starts watching the main thread if a stall fault is active
-        self._collect_and_exit(self._run_to_end(main))
+        own_main = sys.modules["__main__"]
+        status = self._run_to_end(main)
+        # As Python does at exit, free the globals of `__main__` and collect cycles, so that their finalizers run.
+        sys.modules["__main__"] = own_main
+        gc.collect()
+        self._exit(status)
 
     def _set_up_machine(self, start: ProgramStart, channel: Channel) -> None:
         """Create `_turns`, and give the process this peer's network, clock, identity and directory."""
@@ -230,10 +233,9 @@ class Program:
             result = function()
         except SystemExit as exit_:
             self._exit_cause.note_exit_call((frame for frame, _ in traceback.walk_tb(exit_.__traceback__)), exit_)
-            if exit_.code is None or isinstance(exit_.code, int):
-                return exit_.code or 0
-            self.log.print("stderr", f"{exit_.code}\n".encode("utf-8", "backslashreplace"))
-            return 1
+            if message := exit_message(exit_.code):
+                self.log.print("stderr", message.encode("utf-8", "backslashreplace"))
+            return exit_status(exit_.code)
         except BaseException as error:  # noqa: BLE001  # a program that fails is an event, not an error of the run
             self._failures.add_error(error, ends_process=True)
             self._exit_cause.is_explained = True
@@ -250,14 +252,10 @@ class Program:
         self._exit_cause.scenario_signals.add(signum)
         self._signals.deliver(signum)
 
-    def _collect_and_exit(self, status: int) -> NoReturn:
-        gc.collect()  # as Python does at exit, so that the finalizers of cycles run
-        self._exit(status)
-
     def _exit(self, status: int) -> NoReturn:
         """End the program without any clean-up. This also replaces `os._exit`."""
         self._exit_cause.note_exit_call(frames.frames_of(sys._getframe()), sys.exception())
-        status &= _STATUS_MASK
+        status = exit_status(status)
         self._record_end("status", status, by_signal=status - _SIGNAL_STATUS)
         self._turns.run_without_program()
 
@@ -329,8 +327,7 @@ def _load(entry: str) -> Callable[[], Any]:
     """Return the function `module:attribute`, or one that runs `module` as `python -m` does."""
     module, _, attributes = entry.partition(":")
     if not attributes:
-        # `and 0` turns the module's globals into exit status 0.
-        return lambda: runpy.run_module(module, run_name="__main__", alter_sys=True) and 0
+        return lambda: run_main("module", module, sys.argv[1:], search_path=())
     function: Any = importlib.import_module(module)
     for attribute in attributes.split("."):
         function = getattr(function, attribute)

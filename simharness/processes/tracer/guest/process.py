@@ -10,12 +10,10 @@ direction, the tracer gets our attention with the signals of `shared/guest_scrip
 """
 
 import atexit
-import builtins
 import ctypes
 import faulthandler
 import logging
 import os
-import runpy
 import signal
 import sys
 import threading
@@ -23,21 +21,20 @@ import types
 from _thread import get_ident  # gevent replaces the attribute of the module
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from importlib.machinery import BuiltinImporter, SourceFileLoader
-from pathlib import Path
 from typing import Any
 
 from simharness.processes.guest import deadlocks, output, unhandled, unmocked, waiters
 from simharness.processes.guest.debugger import Debugger
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.inspection import Inspection, Reason, inspect_process
+from simharness.processes.guest.main_module import run_main
 from simharness.processes.guest.outage_errors import declare_outage_errors, is_outage_error
 from simharness.processes.guest.outage_table import reported_end_checks
 from simharness.processes.guest.thread_tracing import trace_threads
 from simharness.processes.shared import frames
 from simharness.processes.shared.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.shared.event_log import EventLog
-from simharness.processes.shared.frames import COMMAND_CODE, CodeOrigin
+from simharness.processes.shared.frames import CodeOrigin
 from simharness.processes.tracer.guest import guest_coverage, guest_origins, guest_random, lock_holders, process_end
 from simharness.processes.tracer.guest.guest_stalls import GuestStalls
 from simharness.processes.tracer.guest.guest_statements import GuestStatements
@@ -149,7 +146,7 @@ class PythonProcess:
         sys.orig_argv[:] = start["command"]
         request("begin_command", self._statements.flag_address)
         try:
-            _run_main(kind, target, arguments)
+            run_main(kind, target, arguments)
         except SystemExit as exit_:
             process_end.report_cause_of_exit(exit_.code)
             raise
@@ -278,21 +275,3 @@ def _describe_threads() -> waiters.Threads:
         else:  # a thread of a C library, which may wait for the network
             is_idle &= waits_in_process
     return waiters.Threads(python_threads, is_idle)
-
-
-def _run_main(kind: str, target: str, arguments: list[str]) -> None:
-    """Set up `__main__`, `sys.argv` and `sys.path` as the interpreter does, and run the target."""
-    main = sys.modules["__main__"] = types.ModuleType("__main__")
-    vars(main).update(__builtins__=builtins, __loader__=BuiltinImporter)
-    sys.argv[:] = [{"module": "-m", "code": "-c"}.get(kind, target), *arguments]
-    if kind == "module":
-        sys.path.insert(0, str(Path.cwd()))
-        runpy._run_module_as_main(target)  # type: ignore[attr-defined]  # the interpreter calls it for `-m`
-    elif kind == "code":
-        sys.path.insert(0, "")
-        exec(compile(target, COMMAND_CODE, "exec", dont_inherit=True), vars(main))  # noqa: S102  # the command of the scenario
-    else:
-        path = Path(target).absolute()
-        sys.path.insert(0, str(path.resolve().parent))
-        vars(main).update(__file__=str(path), __cached__=None, __loader__=SourceFileLoader("__main__", str(path)))
-        exec(compile(path.read_bytes(), path, "exec", dont_inherit=True), vars(main))  # noqa: S102  # as above

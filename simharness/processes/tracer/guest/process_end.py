@@ -15,15 +15,14 @@ import signal
 import sys
 from collections.abc import Callable
 from types import FrameType
-from typing import Any, Final
+from typing import Any
 
 from simharness.processes.guest.failures import cause_of_exit
 from simharness.processes.guest.hooks import after_file_import, before
 from simharness.processes.guest.inspection import Reason
+from simharness.processes.guest.main_module import exit_status
 from simharness.processes.shared import frames
 from simharness.processes.tracer.shared.guest_script import request
-
-_STATUS_MASK: Final = 0xFF
 
 
 class _StopHandler:
@@ -50,9 +49,8 @@ def report_cause_of_exit(code: object = None) -> None:
 
     Call this while the error, or its `SystemExit`, is being handled.
     """
-    if code is not None and code != 0:
-        exit_code = code & _STATUS_MASK if isinstance(code, int) else 1
-        request("exit_with_cause", exit_code, *cause_of_exit(sys.exception()))
+    if status := exit_status(code):
+        request("exit_with_cause", status, *cause_of_exit(sys.exception()))
 
 
 def _watch_exit_causes() -> None:

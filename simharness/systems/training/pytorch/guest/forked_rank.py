@@ -20,6 +20,7 @@ import msgspec
 import numpy as np
 import torch
 
+from simharness.processes.guest.main_module import exit_message, exit_status
 from simharness.processes.program.guest.sandbox import end_with_parent
 from simharness.support.safe_repr import describe_exception
 from simharness.systems.training.pytorch.guest.probe import Probe
@@ -65,7 +66,8 @@ def run_rank(request: StartRank, channel_descriptor: int, output: int, store_lis
     try:
         run_script(request.command, Path(request.project))
     except SystemExit as exit_request:
-        status = _status_of(exit_request)
+        sys.stderr.write(exit_message(exit_request.code))
+        status = exit_status(exit_request.code)
     except BaseException as error:  # noqa: BLE001  # as the interpreter does
         report(Raised(describe_exception(error)))
         _print_traceback(error)
@@ -83,13 +85,6 @@ def _print_traceback(error: BaseException) -> None:
     while frames is not None and frames.tb_frame.f_code.co_name != "<module>":
         frames = frames.tb_next
     traceback.print_exception(type(error), error, frames)
-
-
-def _status_of(exit_request: SystemExit) -> int:
-    if isinstance(exit_request.code, int):
-        return exit_request.code
-    sys.stderr.write(f"{exit_request.code}\n")
-    return 1
 
 
 def _shut_down() -> None:
