@@ -29,7 +29,7 @@ from simharness.processes.executable.run_cache import ReplyDiffersError, begin_r
 from simharness.processes.executable.tracer_process import events_of_interrupted_turn, tracer
 from simharness.processes.host import measured_coverage
 from simharness.processes.host.log_events import check_log_events
-from simharness.processes.host.process_config import ProcessConfig, check_outage_errors
+from simharness.processes.host.process_kind import ProcessConfig, check_outage_errors
 from simharness.processes.host.process_host import (
     Boots,
     ProcessHost,

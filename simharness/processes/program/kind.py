@@ -17,7 +17,7 @@ import msgspec
 
 from simharness.processes.host import measured_coverage
 from simharness.processes.host.log_events import check_log_events
-from simharness.processes.host.process_config import ProcessConfig, check_outage_errors
+from simharness.processes.host.process_kind import ProcessConfig, check_outage_errors
 from simharness.processes.host.process_host import ProcessKind, check_forwarded_ports, check_real_paths
 from simharness.processes.program.host import PeerFiles, ProgramHost
 from simharness.processes.program.template_process import TemplateKey, warm_template
