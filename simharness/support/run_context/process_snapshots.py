@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 NO_SNAPSHOTS: Final = "SIMHARNESS_NO_SNAPSHOTS"
-"""If this environment variable is not empty, all runs are cold. Worker processes inherit it."""
+"""If this environment variable is not empty, all runs are cold. Only the user and the option of pytest set it."""
 HOW_TO_TURN_OFF: Final = f"turn snapshots off with `pytest --sim-no-snapshots`, or with {NO_SNAPSHOTS}=1"
 
 
@@ -39,6 +39,7 @@ class ProcessSnapshotUse(msgspec.Struct):
 
 
 _CURRENT: Final[ContextVar[ProcessSnapshotUse | None]] = ContextVar("simharness_snapshots", default=None)
+_ARE_DISABLED: Final = ContextVar("simharness_no_snapshots", default=False)
 _CLEANUPS: Final[list[Callable[[], None]]] = []
 
 
@@ -54,21 +55,18 @@ def using_snapshots(*, is_on: bool = True) -> Iterator[ProcessSnapshotUse]:
 
 
 def are_snapshots_disabled() -> bool:
-    """Return whether the environment makes all runs cold."""
-    return bool(os.environ.get(NO_SNAPSHOTS))
+    """Return whether `disabling_snapshots` or the environment makes all runs cold."""
+    return _ARE_DISABLED.get() or bool(os.environ.get(NO_SNAPSHOTS))
 
 
 @contextmanager
 def disabling_snapshots() -> Iterator[None]:
-    """Make all runs of a block cold, even inside `using_snapshots` and in worker processes."""
-    if are_snapshots_disabled():
-        yield
-        return
-    os.environ[NO_SNAPSHOTS] = "1"
+    """Make all runs of a block cold, even inside `using_snapshots`. `search/workers.py` passes this on with each job."""
+    token = _ARE_DISABLED.set(True)
     try:
         yield
     finally:
-        os.environ.pop(NO_SNAPSHOTS, None)
+        _ARE_DISABLED.reset(token)
 
 
 def current_use() -> ProcessSnapshotUse | None:
