@@ -28,14 +28,13 @@ from simharness.processes.executable.recorded_run import RecordedRun, ReplayedRu
 from simharness.processes.executable.run_cache import ReplyDiffersError, begin_run
 from simharness.processes.executable.tracer_process import events_of_interrupted_turn, tracer
 from simharness.processes.host import measured_coverage
-from simharness.processes.host.log_events import check_log_events
-from simharness.processes.host.process_kind import ProcessConfig, check_outage_errors
-from simharness.processes.host.process_host import (
-    Boots,
-    ProcessHost,
+from simharness.processes.host.boots import Boots
+from simharness.processes.host.process_host import ProcessHost
+from simharness.processes.host.process_kind import (
+    ProcessConfig,
     ProcessKind,
     check_forwarded_ports,
-    check_real_paths,
+    check_shared_settings,
 )
 from simharness.processes.shared.env_files import public_digest
 from simharness.processes.shared.module_search import wrong_preload
@@ -67,7 +66,7 @@ from simharness.support.errors import OperationalError, UnavailableError
 from simharness.support.file_digests import file_digest
 from simharness.support.project import project_packages
 from simharness.support.run_context.debugging import current_debugging
-from simharness.support.run_context.process_snapshots import NO_SNAPSHOTS, current_use
+from simharness.support.run_context.process_snapshots import are_snapshots_disabled, current_use
 from simharness.support.run_context.recording import current_recording
 
 _PORTS: Final = range(1, 65_536)
@@ -225,37 +224,37 @@ class ExecutableHost(ProcessHost):
         self._boot_request = _with_command_server(context, boot)
 
     def _boot_at(self, now_ns: int, boot_ns: int, seed: int) -> Boot:
-        cut = None if self.has_new_disk else self._power_cut
+        cut = None if self.has_new_disk else self.boots.power_cut
         return msgspec.structs.replace(
             self._boot_request,
             disk=self._peer.disk,
             seed=seed,
             now_ns=now_ns,
             boot_ns=boot_ns,
-            is_rebooted=self._is_rebooted,
+            is_rebooted=self.boots.is_rebooted,
             has_new_disk=self.has_new_disk,
             power_cut=None if cut is None else DiskPowerCut(cut.kept_ppm, cut.rng.u64(), cut.keeps_names),
-            corruptions=self._corruptions,
+            corruptions=self.boots.corruptions,
             traces_calls=self._traces_calls,
             records_origins=self.records_origins,
             debug_at_ns=self._debug_at_ns(),
-            forwarded_ports=self._context.config.get("forwarded_ports", {}),
+            forwarded_ports=self.context.config.get("forwarded_ports", {}),
         )
 
     def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
         start = self._boot_at(now_ns, boot_ns, seed)
-        self._note_sources(chain([start.program], command.sources_of(self._context.config["files"])))
+        self._note_sources(chain([start.program], command.sources_of(self.context.config["files"])))
         end = self._ask(start, None, now_ns)
         if end.error:
             raise self._abort("program-cannot-start", end.error, now_ns)
-        self._is_running = True
+        self.is_running = True
         # These digests reveal a changed executable or disk image before the program runs.
         # They do not cover scripts or libraries outside the image.
         started: dict[str, Any] = {
             "kind": PROGRAM_STARTED,
             "program": Path(start.program).name,
             "sha256": file_digest(start.program),
-            "files_sha256": public_digest(start.image.digest, self._context.config),
+            "files_sha256": public_digest(start.image.digest, self.context.config),
         }
         if start.directory:
             started["has_directory"] = True
@@ -276,16 +275,16 @@ class ExecutableHost(ProcessHost):
 
     def log_files(self) -> Mapping[str, Sequence[str]]:
         """Return the last lines of the files that seem to be logs, by path, unless the machine is off."""
-        logs = self.send(Examine(self._peer.disk, "log_files")).log_files if self._is_running else ()
+        logs = self.send(Examine(self._peer.disk, "log_files")).log_files if self.is_running else ()
         return {log.path: log.last_lines for log in logs}
 
     def debug_request(self, now_ns: int, *, is_dead: bool) -> Boot:
         """Return a `Boot` for the peer's disk, without a command. If the peer is dead, it has the damage of its next start."""
-        context = self._context
-        boot_ns = self._boots.boot_ns or 0
+        context = self.context
+        boot_ns = self.boots.boot_ns or 0
         if is_dead:
             next_peer = copy(self._peer)
-            next_peer.boots = copy(self._boots)
+            next_peer.boots = copy(self.boots)
             next_context = msgspec.structs.replace(context, instance=context.instance + 1)
             start = ExecutableHost(next_context, next_peer, traces_calls=False)._boot_at(now_ns, boot_ns, 0)  # noqa: SLF001  # its own class
         else:
@@ -334,7 +333,7 @@ class ExecutableHost(ProcessHost):
             raise self._abort_hang("program-does-not-wait", detail, now_ns)
         if reply.end is None:
             detail = (
-                f"a thread has not waited for {self._context.config['turn_seconds']} s of wall time: {reply.stuck}. It computes "
+                f"a thread has not waited for {self.context.config['turn_seconds']} s of wall time: {reply.stuck}. It computes "
                 "without end, or waits for another thread in a loop that cannot be preempted, such as one with a counter. "
                 "Raise `turn_seconds` if the work is that long"
             )
@@ -355,7 +354,7 @@ class ExecutableHost(ProcessHost):
 
     def _store_coverage(self, reply: Reply) -> None:
         if reply.arcs:
-            files = command.files_of(self._context.config, self._boot_request.directory)
+            files = command.files_of(self.context.config, self._boot_request.directory)
             real = {file: command.real_path(file, files) for file in dict.fromkeys(arc.file for arc in reply.arcs)}
             measured_coverage.store(arc._replace(file=real[arc.file]) for arc in reply.arcs)
         for program in reply.unmeasured:
@@ -364,8 +363,8 @@ class ExecutableHost(ProcessHost):
     def close(self) -> None:
         """Kill all processes."""
         self._explain_interrupt()
-        was_running = self._is_running
-        self._is_running = False
+        was_running = self.is_running
+        self.is_running = False
         if was_running and self._peer.run.is_alive:
             self._store_coverage(self._peer.run.ask(Stop(self._peer.disk)))
 
@@ -412,7 +411,7 @@ class ExecutableKind(ProcessKind):
 
     def _open_run(self, context: HostContext) -> RunConnection:
         """Choose whether a new run uses snapshots, and whether it is recorded or replayed."""
-        snapshot_use = None if os.environ.get(NO_SNAPSHOTS) else current_use()
+        snapshot_use = None if are_snapshots_disabled() else current_use()
         if snapshot_use is not None and any(peer.kind_config.get("writable") for peer in context.peers):
             snapshot_use.not_copied = "a peer has `writable` paths, and a snapshot cannot restore real files"
             snapshot_use = None
@@ -502,9 +501,7 @@ def _config_errors(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     if config.get("directory") is not None and (rule := command.objection_to_directory(config["directory"])):
         yield "directory", rule
     yield from volume_settings.check_volumes(config)
-    yield from check_real_paths(config)
-    yield from check_outage_errors(config)
-    yield from check_log_events(config)
+    yield from check_shared_settings(config)
     yield from wrong_preload(config["preload"])
 
 

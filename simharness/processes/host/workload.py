@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Iterable
 from typing import Final
 
-from simharness.support.units import NS_PER_S
+from simharness.support.units import NS_PER_MS, NS_PER_S
 
 _CALLS_PER_TURN: Final = 10
 """The overhead of a turn, as the number of calls that take about the same real time."""
@@ -92,7 +92,21 @@ class Workload:
         """Whether packets explain the calls since `busy_since_ns`."""
         return (self.sent.total() + self.received.total()) * _MAX_CALLS_PER_PACKET >= self._busy_calls
 
-    def describe_packets(self) -> str:
+    def describe_excess(self, peer: str, location: str) -> str:
+        """Say why the peer is over its limit, and what to look for. `location` is where it waits."""
+        since_ms = self.busy_since_ns // NS_PER_MS
+        if self.is_flood:
+            return (
+                f"a flood of messages: since {since_ms:,} ms, {peer} has {self._describe_packets()}. "
+                "Look for a message that is always answered, forwarded or retried, or raise `max_busy_calls`"
+            )
+        return (
+            f"{peer} has made more than {self._limit:,} calls without a rest, "
+            f"since {since_ms:,} ms. It is now here: {location}. "
+            "Look for a loop that retries or polls without a pause, or raise `max_busy_calls` if this is expected"
+        )
+
+    def _describe_packets(self) -> str:
         """Say how many packets the peer has sent and received since `busy_since_ns`, and name the busiest peers."""
         parts = []
         for verb, preposition, counts in (("sent", "to", self.sent), ("received", "from", self.received)):

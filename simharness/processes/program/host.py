@@ -29,7 +29,8 @@ from simharness.processes.containment.write_access import EscapeError, describe_
 from simharness.processes.disk.corruption import corrupt_file
 from simharness.processes.disk.disk_calls import BeforeChange, ProgramDisk
 from simharness.processes.host import measured_coverage
-from simharness.processes.host.process_host import ESCAPED, Boots, ProcessHost
+from simharness.processes.host.boots import Boots
+from simharness.processes.host.process_host import ESCAPED, ProcessHost
 from simharness.processes.program.template_process import ProgramProcess, TemplateProcess
 from simharness.processes.shared.env_files import variables_of
 from simharness.processes.shared.log_files import log_ends
@@ -86,9 +87,9 @@ class ProgramHost(ProcessHost):
 
     We also share these members with the base class:
 
-    - `_power_cut`, `_corruptions` and `_is_rebooted` tell us what happened to the machine before this process.
+    - `boots` tells us what happened to the machine before this process.
     - `_disk_faults` and `_watched_sites` tell us whether faults are aimed at file operations.
-    - We set `_is_running`, and `_power_loss` if the power failed during a turn.
+    - We set `is_running`, and `_power_loss` if the power failed during a turn.
     - `_abort` returns the exception that ends the whole run.
     """
 
@@ -109,7 +110,7 @@ class ProgramHost(ProcessHost):
     def _launch(self, now_ns: int, boot_ns: int, seed: int) -> list[dict[str, Any]]:
         """Fork the process and tell it what to run. Return the events to record first."""
         events = self._recover_disk()
-        context = self._context
+        context = self.context
         config = context.config
         writable = (str(self._files.directory), *self._template.paths)
         project = project_directories(config)
@@ -139,8 +140,8 @@ class ProgramHost(ProcessHost):
 
     def _fork(self) -> None:
         start = self._start
-        self._process = self._template.fork(self._context.config["turn_seconds"])
-        self._is_running = True
+        self._process = self._template.fork(self.context.config["turn_seconds"])
+        self.is_running = True
         self._template.monitor.allow(self._process.pid, start.writable, self._files.disk, start.project)
         with suppress(DisconnectedError):  # the first turn will report why the process died
             self._process.channel.send(start)
@@ -151,7 +152,7 @@ class ProgramHost(ProcessHost):
         if monitor.is_active:
             has_changed_files = monitor.programs[process.pid].has_changed_files
         else:
-            has_changed_files = bool(self._context.config["writable"] or sorted(self._files.directory.iterdir()))
+            has_changed_files = bool(self.context.config["writable"] or sorted(self._files.directory.iterdir()))
         if has_changed_files or not self._is_first_turn:
             raise self._abort(STALE_IMPORT, f"{message}, or give the peer `{SHARES_IMPORTS} = false`", now_ns)
         self._process = None
@@ -164,7 +165,7 @@ class ProgramHost(ProcessHost):
         early_damage = self._files.early_damage
         self._files.early_damage = None
         corruption_count, events = early_damage or (0, [])
-        power_cut = None if early_damage else self._power_cut
+        power_cut = None if early_damage else self.boots.power_cut
         disk_log = self._files.disk.log
         if power_cut is not None:
             losses = disk_log.lose_power(
@@ -172,9 +173,9 @@ class ProgramHost(ProcessHost):
             )
             if losses:
                 events.append(data_lost_event(losses))
-        damages = [corrupt_file(self._files.directory, fault) for fault in self._corruptions[corruption_count:]]
+        damages = [corrupt_file(self._files.directory, fault) for fault in self.boots.corruptions[corruption_count:]]
         events += [damage.event() for damage in damages if damage]
-        if self._is_rebooted:
+        if self.boots.is_rebooted:
             disk_log.restart()
         return events
 
@@ -183,9 +184,9 @@ class ProgramHost(ProcessHost):
         if is_dead:
             files = copy(self._files)
             files.boots = copy(files.boots)
-            context = msgspec.structs.replace(self._context, instance=self._context.instance + 1)
+            context = msgspec.structs.replace(self.context, instance=self.context.instance + 1)
             successor = ProgramHost(context, self._template, files)
-            self._files.early_damage = (len(successor._corruptions), successor._recover_disk())
+            self._files.early_damage = (len(successor.boots.corruptions), successor._recover_disk())
         return self._files.directory
 
     def log_files(self) -> Mapping[str, Sequence[str]]:
@@ -210,7 +211,7 @@ class ProgramHost(ProcessHost):
         self._explain_interrupt()
         process = self._process
         self._process = None
-        self._is_running = False
+        self.is_running = False
         if process is None:
             return
         try:
@@ -234,7 +235,7 @@ class ProgramHost(ProcessHost):
             self._process.channel.send(turn)
             end = self._receive_turn_end()
         except BlockingIOError:  # `turn_seconds` of real time have passed
-            detail = _describe_stuck(self._template, self._process, self._context.config["turn_seconds"])
+            detail = _describe_stuck(self._template, self._process, self.context.config["turn_seconds"])
             raise self._abort("program-does-not-wait", detail, now_ns) from None
         except EscapeError as escape:
             detail = describe_escape(escape.call, _read_location(self._process), escape.objection)
@@ -286,13 +287,13 @@ class ProgramHost(ProcessHost):
         Reject disk faults and `power_loss`. If a service test wants to crash the program at file
         operations, record once that it cannot. `is_checked` says if this turn needed interception.
         """
-        config = self._context.config
+        config = self.context.config
         # The default faults include `disk_crash`, which means nothing to a program without files.
         has_files = is_checked and bool(sorted(self._files.directory.iterdir()))
         if has_files and self._watched_sites and not self._has_unseen_files:
             self._has_unseen_files = True
             end.events.append({"kind": PROGRAM_FILES_UNSEEN})
-        if config["power_loss"] or self._power_cut or (has_files and self._disk_faults):
+        if config["power_loss"] or self.boots.power_cut or (has_files and self._disk_faults):
             rule = "needs Linux seccomp notifications, which are missing here. Use a Linux virtual machine, or leave it out"
             raise InputError(
                 file=config["entry"], field="power_loss" if config["power_loss"] else "(disk fault)", rule=rule
@@ -305,7 +306,7 @@ class ProgramHost(ProcessHost):
         is_debugged = False
         while True:
             try:
-                self._template.monitor.wait(self._process.pid, channel.descriptor, self._context.config["turn_seconds"])
+                self._template.monitor.wait(self._process.pid, channel.descriptor, self.context.config["turn_seconds"])
                 end = _decode_turn_end(channel.receive())
             except BlockingIOError:
                 if is_debugged:

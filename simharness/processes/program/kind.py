@@ -16,9 +16,12 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from simharness.processes.host import measured_coverage
-from simharness.processes.host.log_events import check_log_events
-from simharness.processes.host.process_kind import ProcessConfig, check_outage_errors
-from simharness.processes.host.process_host import ProcessKind, check_forwarded_ports, check_real_paths
+from simharness.processes.host.process_kind import (
+    ProcessConfig,
+    ProcessKind,
+    check_forwarded_ports,
+    check_shared_settings,
+)
 from simharness.processes.program.host import PeerFiles, ProgramHost
 from simharness.processes.program.template_process import TemplateKey, warm_template
 from simharness.processes.shared.env_files import variables_of
@@ -107,9 +110,7 @@ def _check_code_references(config: Mapping[str, Any]) -> Iterator[tuple[str, str
 
 def _check_config(config: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield (field, rule) for each name or path that is wrong."""
-    yield from check_real_paths(config)
-    yield from check_outage_errors(config)
-    yield from check_log_events(config)
+    yield from check_shared_settings(config)
     yield from _check_code_references(config)
     for index, name in enumerate(config["tolerate"]):
         if not _TOLERATED.fullmatch(name):
