@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from simharness.processes.host.source_statements import statement_at
+from simharness.processes.host.origins import statement_at
 
 
 @pytest.mark.parametrize(

@@ -132,7 +132,7 @@ class InputFinder:
     def _add_used_global(self, namespace: Mapping[str, Any], name: str, names: CodeNames, depth: int) -> None:
         self._add_global(namespace, name)
         module = namespace.get("__name__")
-        if module != "sys" and not name.startswith("__"):  # `search_changes.py` and `sharing.py` cover `sys`
+        if module != "sys" and not name.startswith("__"):  # `stale_imports.py` and `sharing.py` cover `sys`
             self._add_object(namespace[name], f"{module}.{name}", names, depth)
 
     def _add_global(self, namespace: Mapping[str, Any], name: str) -> None:

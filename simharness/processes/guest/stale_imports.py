@@ -10,7 +10,7 @@ process would run the module, so we compare the inputs of its import (`import_lo
 - the environment variables that it has read, or that its C code may have read;
 - the time zone and the log settings, if it has looked at them;
 - the values that it has taken from other modules, and what is inside them (`import_inputs.py`);
-- the file that an import finds for it (`search_changes.py`).
+- the file that an import finds for it (`SearchChanges`).
 
 If one differs, the module is *stale*. Importing it again would not help: it may have left the old
 value in any other module, and C code cannot be loaded twice. So the process cannot continue. Its
@@ -22,9 +22,11 @@ The check makes system calls only after a change of `sys.path`.
 """
 
 import os
+import pkgutil
 import sys
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from importlib.machinery import ModuleSpec, PathFinder
 from types import FunctionType, MethodType
 from typing import Any, Final, NoReturn
 
@@ -33,7 +35,6 @@ from simharness.processes.guest.import_hook import namespace_of
 from simharness.processes.guest.import_inputs import Binding, is_same
 from simharness.processes.guest.import_log import TIME_ZONE, Action, Import, ImportLog, Load, Query, Read, Write
 from simharness.processes.guest.pending_loggers import PendingLoggers
-from simharness.processes.guest.search_changes import SearchChanges
 
 _EXEMPT_PACKAGES: Final = ("simharness.", "unittest.mock.", "mock.", "freezegun.")
 """A test double is temporary. In a pytest session, an earlier test may have imported the module without it."""
@@ -41,6 +42,88 @@ _EXEMPT_PACKAGES: Final = ("simharness.", "unittest.mock.", "mock.", "freezegun.
 
 class StaleImportError(ImportError):
     """A module is stale, and it is too late to start the program again."""
+
+
+class SearchChanges:
+    """Compares `sys.path` and `sys.meta_path` with their state when this object was created.
+
+    Args:
+        modules: The names that the template has looked for, even in vain.
+    """
+
+    def __init__(self, modules: Iterable[str]) -> None:
+        self._origins: dict[str, str | None] = {}
+        """Where each top-level module is. The value is empty for a missing module, and None for a namespace package."""
+        for name in modules:
+            if "." not in name:
+                origin = getattr(namespace_of(name).get("__spec__"), "origin", None) if name in sys.modules else ""
+                if origin not in ("built-in", "frozen"):
+                    self._origins[name] = origin
+        self._template_entries = _path_entries()
+        self._template_finders = list(sys.meta_path)
+        self._listed_path = list(sys.path)
+        self._candidates: Container[str] = ()
+        """The names that the changes in `_listed_path` may affect."""
+
+    def moved_module(self, modules: Iterable[str]) -> str:
+        """Return the first of these modules that is somewhere else now, or an empty string."""
+        names = [name for name in modules if name in self._origins]
+        if not names:
+            return ""
+        if sys.path != self._listed_path:
+            self._listed_path = list(sys.path)
+            self._candidates = self._names_in(self._changed_entries())
+        finders = self._new_finders()
+        for name in names:
+            for finder in (*finders, PathFinder) if name in self._candidates else finders:
+                try:
+                    spec = finder.find_spec(name, None)
+                except ImportError:  # the finder blocks the module
+                    return name
+                if spec is not None and self._is_elsewhere(spec, self._origins[name]):
+                    return name
+        return ""
+
+    def _changed_entries(self) -> list[str]:
+        """Return the new entries of `sys.path`, or all entries if the old ones have another order."""
+        entries = _path_entries()
+        if [entry for entry in entries if entry in self._template_entries] != self._template_entries:
+            return entries
+        return [entry for entry in entries if entry not in self._template_entries]
+
+    def _names_in(self, entries: Sequence[str]) -> Container[str]:
+        """Return at least the modules that these entries have. Python's own listing saves a call for each name."""
+        names: set[str] = set()
+        for finder in filter(None, map(pkgutil.get_importer, entries)):
+            finder.find_spec("-")  # fills its cache
+            files = getattr(finder, "_path_cache", None)
+            if files is None:  # such as a zip file
+                return self._origins
+            names.update(file.partition(".")[0] for file in files)
+        return names
+
+    def _new_finders(self) -> list[Any]:
+        """Return the finders that the program has put before the one for `sys.path`."""
+        finders = []
+        for finder in sys.meta_path:
+            if finder is PathFinder:
+                break
+            is_own = str(getattr(finder, "__module__", "")).startswith("simharness.")
+            if not is_own and finder not in self._template_finders and hasattr(finder, "find_spec"):
+                finders.append(finder)
+        return finders
+
+    @staticmethod
+    def _is_elsewhere(spec: ModuleSpec, origin: str | None) -> bool:
+        is_mere_directory = spec.origin is None and spec.loader is None
+        if is_mere_directory:  # it hides no module
+            return origin == ""
+        return spec.origin != origin
+
+
+def _path_entries() -> list[str]:
+    entries: Sequence[object] = sys.path  # Python ignores a `Path` there
+    return list(dict.fromkeys(os.path.abspath(entry) for entry in entries if isinstance(entry, str)))  # noqa: PTH100  # texts
 
 
 class PendingImports:

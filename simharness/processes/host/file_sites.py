@@ -8,18 +8,30 @@ The engine only learns of visits after the turn, when the process waits again. T
 prevent the operation, so this module asks at each visit whether a fault is going to kill the peer.
 """
 
+import re
 from collections import Counter
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Final, Literal
 
 from simharness.processes.disk.disk_calls import FileChange, ProcessStoppedError
-from simharness.processes.host.file_names import without_values
 from simharness.processes.shared.interactions import Interaction, RequestEffect, Site
 
 _MAX_NAMES: Final = 64
 """A store may name its files after its keys, so all further name patterns share the name `*`."""
 _BULK_THRESHOLD: Final = 32
 """Beyond this many changes at one site in one turn, only the 64th, 128th and so on count as visits."""
+_UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
+_TEMPFILE_NAME: Final = re.compile(r"\btmp[a-z0-9_]{8}\b")
+_RANDOM_PART: Final = re.compile(r"\w{6,}")
+"""`mkstemp` generates six random characters in C and eight in Python. They may all be letters."""
+_WORD: Final = re.compile(r"[^ -/:-@\[-`{-~]+")
+"""A run of characters other than spaces and ASCII punctuation."""
+_STEM: Final = re.compile(r"(?![0-9A-Fa-f]{6,}$)([A-Za-z]+)([0-9]*)")
+"""Letters followed by an optional number. Long hexadecimal words are ids, and do not match."""
+_ADJACENT_WILDCARDS: Final = re.compile(r"\*([-_.: ]*\*)+")
+_MIN_STEM_LENGTH: Final = 3
+"""A shorter prefix, as in `a17`, is treated as part of the number."""
 
 
 class FileSites:
@@ -111,3 +123,29 @@ class FileSites:
         self._visits.append(visit)
         self._visit_counts[site] += 1
         return self._is_fatal(site, self._visit_counts[site])
+
+
+@lru_cache(maxsize=4096)  # each example changes the same files again
+def without_values(path: str, *, is_temporary: bool = False) -> str:
+    """Return the pattern of a path, such as `pg_wal/*` or `segment*.log`.
+
+    Each pattern is one site, which keeps their number small, however many files the service writes.
+    If the file is temporary, every long word in its name is assumed to be random.
+    """
+    if is_temporary:
+        directory, slash, name = path.rpartition("/")
+        path = directory + slash + _RANDOM_PART.sub("*", name)
+    path = _UUID.sub("*", path)
+    path = _TEMPFILE_NAME.sub("*", path)
+    path = _WORD.sub(_mask_word, path)
+    return _ADJACENT_WILDCARDS.sub("*", path)
+
+
+def _mask_word(word: re.Match[str]) -> str:
+    """Keep a plain word, turn `segment12` into `segment*`, and turn anything else into `*`."""
+    if (match := _STEM.fullmatch(word[0])) is None:
+        return "*"
+    letters, number = match.groups()
+    if not number:
+        return letters
+    return f"{letters}*" if len(letters) >= _MIN_STEM_LENGTH else "*"

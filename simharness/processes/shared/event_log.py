@@ -13,8 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Any, Final, TypeGuard
 
-from simharness.processes.shared.addresses import GUEST_HEAPS, mask_addresses
-from simharness.processes.shared.program_events import OBJECT_TAG, PROGRAM_PRINTED, tagged
+from simharness.processes.shared.program_events import MASKED_ADDRESS, OBJECT_TAG, PROGRAM_PRINTED, tagged
 from simharness.simulator.engine.records import ENGINE_EVENTS
 from simharness.support.internal_names import FrameFilter, without_internals
 from simharness.support.safe_repr import without_shortened_addresses
@@ -27,6 +26,13 @@ _MAX_INTEGER: Final = 2**64 - 1
 _LAST_LINES: Final = 12
 _MAX_COMMON_PATH_CHARS: Final = 12
 """A shorter start of the directory may be the program's own text, as in `Cleaning /tmp...`."""
+GUEST_HEAPS: Final = (0x7FFF_F000_0000, 0xFFFF_F000_0000)
+"""Where Linux maps memory if addresses are not random, as in an executable: on x86-64 and on arm64."""
+_NUMBER: Final = re.compile(r"\b0x[0-9a-fA-F]{6,16}\b")
+_ALIGNMENT: Final = 8
+_HEAP_BYTES: Final = 1 << 30
+_MAPPED: Final = range(1 << 32, 1 << 48)
+"""Where a 64-bit process maps memory. Only an interpreter that is not position-independent has objects below."""
 
 
 def is_event(value: object) -> TypeGuard[Mapping[Any, Any]]:
@@ -180,3 +186,26 @@ def _to_plain(value: object, as_text: Callable[[object], str]) -> Any:
         return _to_plain(value.tolist(), as_text)
     text = as_text(value)
     return {OBJECT_TAG: text} if _OBJECT_TEXT.fullmatch(text) else text
+
+
+def mask_addresses(text: str, heaps: Sequence[int]) -> str:
+    """Return a string without its memory addresses. `heaps` has an address in each heap of the process that has written it.
+
+    Most hexadecimal numbers are data, such as keys and offsets, and must be kept. So a number
+    is masked only if it is aligned, and either lies near the process's heap or appears in a `repr`
+    such as `<Order object at 0x7f10>`. The second case also covers addresses from other peers.
+
+    Numbering the addresses would keep objects distinct, but is not deterministic because Python reuses
+    memory. Instead, `MaskedString` prevents two masked strings from being taken as equal.
+    """
+
+    def mask(match: re.Match[str]) -> str:
+        number = int(match[0], 16)
+        start = match.start()
+        is_near_heap = any(abs(number - heap) < _HEAP_BYTES for heap in heaps)
+        is_in_repr = text.endswith(" at ", 0, start) and text.count("<", 0, start) > 0 and ">" in text[start:]
+        # Outside the usual range, a number is probably data, so we require both signs.
+        is_address = (is_near_heap or is_in_repr) if number in _MAPPED else (is_near_heap and is_in_repr)
+        return MASKED_ADDRESS if is_address and number % _ALIGNMENT == 0 else match[0]
+
+    return _NUMBER.sub(mask, text) if "0x" in text else text

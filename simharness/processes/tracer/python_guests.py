@@ -13,19 +13,21 @@ answer does not fit the guest's buffer, the request is repeated, so it must then
 import hashlib
 import json
 import os
+from contextlib import suppress
 from typing import Any, Final
 
 import msgspec
 
+from simharness.processes.net.socket_files import StreamSocket
+from simharness.processes.net.stream import Connection
 from simharness.processes.shared.coverage_arc import Arc
 from simharness.processes.shared.debugger_protocol import DebuggerAction, DebuggerAnswer, DebuggerRequest
-from simharness.processes.shared.process_protocol import RawOrigin, Statement
+from simharness.processes.shared.process_protocol import OriginMark, RawOrigin, Statement
 from simharness.processes.tracer import signals
 from simharness.processes.tracer.call_results import DONE_FREE
 from simharness.processes.tracer.calls.handler import handles
 from simharness.processes.tracer.dispatcher import Dispatcher
 from simharness.processes.tracer.machine import Machine
-from simharness.processes.tracer.origins import OriginMarks
 from simharness.processes.tracer.python_inspections import Inspections
 from simharness.processes.tracer.shared.guest_script import CALL_GUEST
 from simharness.processes.tracer.statements import Statements
@@ -46,6 +48,45 @@ _FREE_REQUESTS: Final = (
     "origin_at_ports",
 )
 """Requests that take no virtual time, so that watching a program does not change its timing."""
+
+
+class OriginMarks:
+    """Notes from which byte of a TCP connection on the data has a new origin.
+
+    A Python process announces the origin before it sends (`guest/guest_origins.py`). The marks are
+    reported at the end of the turn.
+    """
+
+    def __init__(self, machine: Machine) -> None:
+        self._machine = machine
+        self._marks: list[OriginMark] = []
+
+    def origin_at_descriptor(self, thread: Thread, descriptor: int, origin: list[Any]) -> None:
+        """Request: the next data that is written to this descriptor has this origin."""
+        with suppress(OSError):  # it is closed
+            virtual = self._machine.virtual_files.find(thread, descriptor)
+            if virtual is not None and isinstance(virtual.file, StreamSocket):
+                self._add(virtual.file.connection, 0, origin)
+
+    def origin_at_ports(
+        self, _thread: Thread, local_port: int, remote_port: int, buffered_bytes: int, origin: list[Any]
+    ) -> None:
+        """Request: the data that follows the bytes in the process's own buffer has this origin."""
+        self._add(self._machine.stack.connection_between(local_port, remote_port), buffered_bytes, origin)
+
+    def _add(self, connection: Connection | None, buffered_bytes: int, origin: list[Any]) -> None:
+        # Reports do not show the traffic within a machine.
+        if connection is None or connection.local.address == connection.remote.address:
+            return
+        ports = connection.local.port, connection.remote.port
+        sequence = connection.end_of_data() + buffered_bytes
+        self._marks.append(OriginMark(ports, sequence, msgspec.convert(origin, RawOrigin)))
+
+    def take(self) -> list[OriginMark]:
+        """Return the marks since the last call."""
+        marks = self._marks
+        self._marks = []
+        return marks
 
 
 class PythonGuests:

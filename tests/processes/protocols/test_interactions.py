@@ -12,7 +12,7 @@ from simharness.processes.net.segments import ACK, SYN, Datagram, Segment
 from simharness.processes.protocols.connections import read_packets
 from simharness.processes.protocols.interactions import InteractionReader
 from simharness.processes.protocols.packet_reading import requests_of
-from simharness.processes.protocols.postgres_text import one_line
+from simharness.processes.protocols.postgres import one_line
 from simharness.processes.protocols.sql import Transaction, effect_of
 from simharness.processes.shared.interactions import UNKNOWN_TABLE, Interaction, RequestEffect, interaction_of
 from simharness.simulator.hosts.host import Send, Wire

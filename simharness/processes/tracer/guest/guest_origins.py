@@ -2,7 +2,7 @@
 
 An *origin* is the application's source lines on the stack, and the HTTP request or job that they serve
 (`processes/guest/origins.py`). Reports use it to show which code has sent a statement. The *tracer* handles
-this process's system calls, and marks the byte of the connection at which each origin begins (`tracer/origins.py`).
+this process's system calls, and marks the byte of the connection at which each origin begins (`OriginMarks`).
 
 Drivers that are written in Python all send through a socket's methods. Only the libraries that send
 from C need a hook of their own. The stack at the system call would not do: psycopg2 has released the

@@ -23,19 +23,19 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
-from simharness.processes.guest import deadlocks, output, unhandled, unmocked, waiters
+from simharness.processes.guest import deadlocks, line_recorder, output, unhandled, unmocked, waiters
 from simharness.processes.guest.debugger import Debugger
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.inspection import Inspection, Reason, inspect_process
 from simharness.processes.guest.main_module import run_main
 from simharness.processes.guest.outage_errors import declare_outage_errors, is_outage_error
 from simharness.processes.guest.outage_table import reported_end_checks
-from simharness.processes.guest.thread_tracing import trace_threads
+from simharness.processes.guest.thread_tracing import trace_function, trace_threads
 from simharness.processes.shared import frames
 from simharness.processes.shared.debugger_protocol import DebuggerAnswer, DebuggerRequest
 from simharness.processes.shared.event_log import EventLog
 from simharness.processes.shared.frames import CodeOrigin
-from simharness.processes.tracer.guest import guest_coverage, guest_origins, guest_random, lock_holders, process_end
+from simharness.processes.tracer.guest import guest_origins, guest_random, lock_holders, process_end
 from simharness.processes.tracer.guest.guest_stalls import GuestStalls
 from simharness.processes.tracer.guest.guest_statements import GuestStatements
 from simharness.processes.tracer.shared.guest_script import (
@@ -83,6 +83,13 @@ def _time_stopped() -> Iterator[None]:
 def _ask_engine(message: DebuggerRequest) -> DebuggerAnswer:
     request("ask_engine", message.action, message.text)
     return DebuggerAnswer(*request("debugger_answer"))
+
+
+def start_coverage() -> None:
+    """If coverage is measured, send each new arc to the tracer from now on."""
+    if (packages := request("measured_packages")) is not None:
+        line_recorder.start(packages, lambda arc: request("arc", *arc))
+        threading.settrace(trace_function())
 
 
 class PythonProcess:
@@ -164,7 +171,7 @@ class PythonProcess:
         """Watch a process that has started by `exec`. The interpreter runs its command."""
         start = request("start")
         lock_holders.install()
-        guest_coverage.start()
+        start_coverage()
         guest_random.watch()
         self._configure(start)
         # While `.pth` files run, `sys.argv[0]` is just "-m" or "-c". The module name or the code is

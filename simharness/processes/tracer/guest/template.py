@@ -31,13 +31,12 @@ from simharness.processes.guest.stale_imports import StaleImportError
 from simharness.processes.shared import frames
 from simharness.processes.shared.event_log import EventLog
 from simharness.processes.tracer.guest import (
-    guest_coverage,
     guest_random,
     import_locks,
     lock_holders,
     numeric_libraries,
 )
-from simharness.processes.tracer.guest.process import PythonProcess
+from simharness.processes.tracer.guest.process import PythonProcess, start_coverage
 from simharness.processes.tracer.shared.guest_script import CALL_GUEST, LIBC, enter_machine, request
 from simharness.simulator.hosts.external import SHARES_IMPORTS, STALE_IMPORT
 
@@ -83,7 +82,7 @@ def main() -> None:
     guest_random.watch()
     sysconfig.get_config_vars()  # it reads HOME, which would keep each package that calls it from being shared
     logging.getLogger().setLevel(logging.INFO)  # as for programs
-    guest_coverage.start()
+    start_coverage()
     start = request("start")
     importer = _Importer(source)
     importer.import_shared(start["imports"], start["watched_variables"])

@@ -2,7 +2,7 @@
 
 The frozen process, the *original*, never runs its own code again. The tracer only injects system
 calls into it with `call_in`. `fork` copies a single thread and skips memory that the program has
-excluded with `madvise`, so this module makes up for both. Files are left to `resources.py`.
+excluded with `madvise`, so this module makes up for both. Files are left to `open_files.py`.
 """
 
 import os

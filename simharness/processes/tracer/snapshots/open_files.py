@@ -113,7 +113,7 @@ class SavedFiles:
     """The saved open files of one machine.
 
     The constructor only inspects the files, and `release` takes them away from the originals. For
-    each copy of the machine, `SavedResources` then calls `create` and `install`.
+    each copy of the machine, `FrozenMachines` then calls `create` and `install`.
 
     Args:
         machine: The machine, with all threads stopped.
