@@ -4,14 +4,10 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from simharness.simulator.disk.interface import Disk
-from simharness.simulator.hosts.host import (
-    HostContext,
-)
+from simharness.simulator.hosts.host import HostContext
 from simharness.simulator.rng.streams import Stream
 from simharness.simulator.scenario.faults.disks import DiskCorruption
-from simharness.simulator.scenario.faults.peers import (
-    PeerKill,
-)
+from simharness.simulator.scenario.faults.peers import PeerKill
 from simharness.simulator.scenario.mutations import Mutation
 from simharness.support.units import PPM
 

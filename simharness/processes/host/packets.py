@@ -11,12 +11,11 @@ from typing import Any, Final
 import msgspec
 
 from simharness.processes.net.names import ADDRESS_LENGTH, HostNames
+from simharness.processes.net.segments import TAG_LENGTH
 from simharness.simulator.engine.call_trace import Message
 from simharness.simulator.hosts.host import Wire
 from simharness.support.code_reference import load_reference
 
-TAG_LENGTH: Final = 3
-"""Length of the tag at the start of a packet: `udp` or `tcp`."""
 _TAGS: Final = ("tcp", "udp")
 _IP_HEADER_BYTES: Final = 20
 

@@ -41,7 +41,7 @@ _CRASH_SIGNALS: Final = (
     signal.SIGTRAP,
     signal.SIGSYS,
 )
-_SHELL_SIGNAL_OFFSET: Final = 128
+SHELL_SIGNAL_OFFSET: Final = 128
 """A shell exits with this status plus the signal that has ended its command."""
 _STOP_REQUESTS: Final = sum(map(signal_bit, (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGABRT)))
 """The signals with which a server stops its workers. gunicorn sends SIGABRT after a timeout."""
@@ -182,7 +182,7 @@ class CommandOutcome:
     def _judge_end(self, process: Process, fatal_signal: int, exit_code: int, *, decides_result: bool) -> None:
         """Record a nonzero status or a fatal signal, unless it is expected or its cause is already recorded."""
         process.error_output.forget_logged_stack(before_ns=self._scheduler.now_ns - _EXIT_DELAY_NS)
-        shell_code = _SHELL_SIGNAL_OFFSET + fatal_signal if fatal_signal else exit_code
+        shell_code = SHELL_SIGNAL_OFFSET + fatal_signal if fatal_signal else exit_code
         cause = self._cause_of_end(process, shell_code)
         if cause is None:
             self._tell_parent(process, shell_code, None)
@@ -238,7 +238,7 @@ class CommandOutcome:
         """Return whether the scenario asked for this end of the command."""
         if fatal_signal:
             return fatal_signal == self.sent_signal
-        is_reported_by_shell = exit_code == _SHELL_SIGNAL_OFFSET + self.sent_signal
+        is_reported_by_shell = exit_code == SHELL_SIGNAL_OFFSET + self.sent_signal
         return bool(self.sent_signal) and (is_reported_by_shell or process in self._exiting_in_handler)
 
     def _describe_end(

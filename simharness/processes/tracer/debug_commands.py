@@ -6,15 +6,13 @@ their exit status go to the user, and never into the run's events. They may chan
 
 import os
 import signal
-from typing import Final
 
 from simharness.processes.shared.process_protocol import CommandProgress
 from simharness.processes.tracer import signals
+from simharness.processes.tracer.command_outcome import SHELL_SIGNAL_OFFSET
 from simharness.processes.tracer.processes import Processes
 from simharness.processes.tracer.shared.protocol import Boot
 from simharness.processes.tracer.threads import Process
-
-_SHELL_SIGNAL_OFFSET: Final = 128
 
 
 class DebugCommands:
@@ -46,7 +44,7 @@ class DebugCommands:
         assert self._progress is not None
         if process is self._main:
             code = os.waitstatus_to_exitcode(status)
-            self._progress.status = code if code >= 0 else _SHELL_SIGNAL_OFFSET - code
+            self._progress.status = code if code >= 0 else SHELL_SIGNAL_OFFSET - code
             self._progress.has_executed = process.has_executed or code < 0
 
     def take_progress(self) -> CommandProgress | None:

@@ -9,9 +9,7 @@ from typing import Final
 
 from simharness.processes.tracer.shared import peer_disk
 from simharness.processes.tracer.shared.peer_disk import PeerDisk
-from simharness.processes.tracer.shared.protocol import (
-    Image,
-)
+from simharness.processes.tracer.shared.protocol import Image
 
 _MAX_SPARE_DISKS: Final = 16
 

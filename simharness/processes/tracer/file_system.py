@@ -182,11 +182,6 @@ class FileSystem:
         """Choose the real paths that stay visible below `/tmp` and the like. The writable ones always do."""
         self._visible = _prefix_pattern((*paths, *self._start.template.writable))
 
-    @property
-    def has_fifos(self) -> bool:
-        """Whether a named pipe may exist among the machine's files."""
-        return self._disk.has_fifos
-
     def is_private(self, real: str) -> bool:
         """Tell whether a real path belongs to the machine."""
         return real.startswith(self._private_prefixes) and not real.startswith(self.bytecode)

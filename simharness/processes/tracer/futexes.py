@@ -3,10 +3,7 @@
 import os
 from typing import Any
 
-from simharness.processes.tracer.abi.futex import (
-    FUTEX_BITSET_MATCH_ANY,
-    FUTEX_PRIVATE_FLAG,
-)
+from simharness.processes.tracer.abi.futex import FUTEX_BITSET_MATCH_ANY, FUTEX_PRIVATE_FLAG
 from simharness.processes.tracer.threads import Process, SharedMap, Thread
 
 Key = tuple[Any, int]

@@ -12,17 +12,8 @@ from collections import Counter
 from typing import Final, NamedTuple
 
 from simharness.processes.net.errors import failure
-from simharness.processes.tracer.abi.ipc import (
-    IPC_CREAT,
-    IPC_PRIVATE,
-    IPC_RMID,
-    IpcPerm,
-)
-from simharness.processes.tracer.abi.sem import (
-    SEM_UNDO,
-    SEMVMX,
-    SemBuf,
-)
+from simharness.processes.tracer.abi.ipc import IPC_CREAT, IPC_PRIVATE, IPC_RMID, IpcPerm
+from simharness.processes.tracer.abi.sem import SEM_UNDO, SEMVMX, SemBuf
 from simharness.processes.tracer.ptrace import system_call
 from simharness.processes.tracer.threads import USER_ID, Process, Thread
 

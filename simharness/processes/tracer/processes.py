@@ -24,14 +24,7 @@ from simharness.processes.tracer.abi.sched import (
 )
 from simharness.processes.tracer.abi.siginfo import SigInfo
 from simharness.processes.tracer.ptrace import Tracees, system_call
-from simharness.processes.tracer.threads import (
-    INIT_ID,
-    USER_ID,
-    Process,
-    Scheduler,
-    Thread,
-    signal_bit,
-)
+from simharness.processes.tracer.threads import INIT_ID, USER_ID, Process, Scheduler, Thread, signal_bit
 
 FIRST_ID: Final = 4_200_000
 """Above Linux's maximum pid of 4,194,304, so an untranslated id can never hit a real process."""

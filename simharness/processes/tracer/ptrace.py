@@ -66,6 +66,7 @@ from simharness.processes.tracer.abi.socket import IoVec
 from simharness.processes.tracer.abi.time import Timespec
 from simharness.processes.tracer.abi.wait import WALL
 from simharness.support.errors import OutsideError  # noqa: TC001  # it is loaded anyway
+from simharness.support.units import NS_PER_S
 
 LIBC: Final = ctypes.CDLL(None, use_errno=True)
 _ptrace: Final = LIBC.ptrace
@@ -108,7 +109,6 @@ _SHORT_TEXT_BYTES: Final = 256
 """Most paths are shorter, and a short read is faster."""
 _MAX_REGISTER_SET_BYTES: Final = 16_384
 """The largest register set, which includes the AMX matrix registers, takes 11 kB."""
-_NS_PER_SECOND: Final = 1_000_000_000
 _pack_timespec: Final = struct.Struct("2l").pack
 """A third of all stops read a clock, and this is seven times as fast as `Timespec`."""
 
@@ -328,14 +328,14 @@ class Tracee(_NativeRegisterAccess):
         time = Timespec.read(self, address)
         seconds = time.sec
         rest_ns = time.nsec * unit_ns
-        if seconds < 0 or not 0 <= rest_ns < _NS_PER_SECOND:
+        if seconds < 0 or not 0 <= rest_ns < NS_PER_S:
             raise failure(errno.EINVAL)
-        return seconds * _NS_PER_SECOND + rest_ns
+        return seconds * NS_PER_S + rest_ns
 
     def write_time(self, address: int, time_ns: int, unit_ns: int = 1) -> None:
         """Store what `read_time` reads, unless the pointer is null."""
         if address:
-            self.write(address, _pack_timespec(time_ns // _NS_PER_SECOND, time_ns % _NS_PER_SECOND // unit_ns))
+            self.write(address, _pack_timespec(time_ns // NS_PER_S, time_ns % NS_PER_S // unit_ns))
 
     # --- running -----------------------------------------------------------------------------------------------------
 

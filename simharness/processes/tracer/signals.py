@@ -14,12 +14,7 @@ from typing import Final
 
 from simharness.processes.tracer.abi.siginfo import SI_TKILL, SigInfo
 from simharness.processes.tracer.ptrace import system_call
-from simharness.processes.tracer.threads import (
-    Process,
-    Thread,
-    Woken,
-    signal_bit,
-)
+from simharness.processes.tracer.threads import Process, Thread, Woken, signal_bit
 
 DISGUISE_OFFSET: Final = -1_000
 """Added to an `si_code` to disguise it."""

@@ -30,11 +30,7 @@ class FunctionSymbol(NamedTuple):
 
 def functions_of(file: Path) -> Iterator[FunctionSymbol]:
     """Yield a file's functions, exported functions first. A missing or non-ELF file yields nothing."""
-    with (
-        suppress(OSError, ValueError, IndexError),
-        file.open("rb") as stream,
-        mmap.mmap(stream.fileno(), 0, prot=mmap.PROT_READ) as data,
-    ):
+    with suppress(OSError, ValueError, IndexError), _mapped(file) as data:
         sections = _sections_of(data)
         for table in [section for kind in (SHT_DYNSYM, SHT_SYMTAB) for section in sections if section.sh_type == kind]:
             for start in range(table.sh_offset, table.sh_offset + table.sh_size, Symbol.SIZE):
@@ -49,15 +45,16 @@ def functions_of(file: Path) -> Iterator[FunctionSymbol]:
 
 def has_section(file: Path, name: str) -> bool:
     """Tell whether a file is a readable ELF file with a section of this name."""
-    with (
-        suppress(OSError, ValueError, IndexError),
-        file.open("rb") as stream,
-        mmap.mmap(stream.fileno(), 0, prot=mmap.PROT_READ) as data,
-    ):
+    with suppress(OSError, ValueError, IndexError), _mapped(file) as data:
         sections = _sections_of(data)
         names = sections[FileHeader.unpack(data[: FileHeader.SIZE]).shstrndx]
         return any(_string_at(data, names.sh_offset + section.sh_name) == name for section in sections)
     return False
+
+
+def _mapped(file: Path) -> mmap.mmap:
+    with file.open("rb") as stream:
+        return mmap.mmap(stream.fileno(), 0, prot=mmap.PROT_READ)
 
 
 def _sections_of(data: mmap.mmap) -> list[SectionHeader]:

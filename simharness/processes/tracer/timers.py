@@ -24,10 +24,7 @@ from simharness.processes.tracer.abi.time import (
     TIMER_ABSTIME,
     ITimerSpec,
 )
-from simharness.processes.tracer.threads import (
-    SteadyTimer,
-    Thread,
-)
+from simharness.processes.tracer.threads import SteadyTimer, Thread
 
 NS_PER_US: Final = 1_000
 TICK_NS: Final = 10_000_000

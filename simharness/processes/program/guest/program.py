@@ -28,16 +28,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn, cast
 import msgspec
 
 import simharness.processes.guest.peer_pdb  # noqa: F401  # a later import would take locks, which draws the next thread
-from simharness.processes.guest import (
-    deadlocks,
-    object_hashes,
-    output,
-    randomness,
-    real,
-    unhandled,
-    unmocked,
-    waiters,
-)
+from simharness.processes.guest import deadlocks, object_hashes, output, randomness, real, unhandled, unmocked, waiters
 from simharness.processes.guest.debugger import Debugger
 from simharness.processes.guest.failures import Failures, cause_of_exit
 from simharness.processes.guest.inspection import Reason, inspect_process

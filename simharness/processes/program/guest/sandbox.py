@@ -31,10 +31,7 @@ from simharness.processes.containment.confinement import (
     prctl,
 )
 from simharness.processes.containment.notifications import LISTENER_FLAGS, can_read_memory, compile_rules
-from simharness.processes.containment.system_calls import (
-    Resource,
-    calls_by_number,
-)
+from simharness.processes.containment.system_calls import Resource, calls_by_number
 from simharness.processes.shared.process_protocol import POWER_SIGNAL, SLOW_SYNC_SIGNAL, STOP_SIGNAL
 
 if TYPE_CHECKING:

@@ -177,7 +177,7 @@ def _never_blocks(machine: Machine, thread: Thread, descriptor: int, link: str) 
     """Return whether a descriptor refers to a file with a path, other than a FIFO."""
     if not link.startswith("/"):
         return False
-    if not machine.files.has_fifos:
+    if not machine.disk.has_fifos:
         return True
     return not stat.S_ISFIFO(os.stat(f"fd/{descriptor}", dir_fd=thread.process.directory).st_mode)
 

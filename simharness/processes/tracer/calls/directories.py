@@ -18,10 +18,7 @@ from simharness.processes.tracer.abi.fcntl import AT_FDCWD
 from simharness.processes.tracer.abi.inotify import IN_DONT_FOLLOW
 from simharness.processes.tracer.call_results import DONE, DONE_FREE
 from simharness.processes.tracer.calls.handler import handles
-from simharness.processes.tracer.calls.path_arguments import (
-    locate_argument,
-    rewritten_arguments,
-)
+from simharness.processes.tracer.calls.path_arguments import locate_argument, rewritten_arguments
 from simharness.processes.tracer.file_system import FileSystem
 from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.threads import HandlerResult, Thread

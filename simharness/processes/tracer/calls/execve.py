@@ -20,11 +20,7 @@ from simharness.processes.tracer.abi.native import SCRATCH_ADDRESS
 from simharness.processes.tracer.call_results import DONE, NotSimulatedCallError
 from simharness.processes.tracer.calls import processes
 from simharness.processes.tracer.calls.handler import handles
-from simharness.processes.tracer.calls.path_arguments import (
-    SLOT_BYTES,
-    rewritten_arguments,
-    store_path,
-)
+from simharness.processes.tracer.calls.path_arguments import SLOT_BYTES, rewritten_arguments, store_path
 from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.threads import HandlerResult, Thread
 from simharness.processes.tracer.virtual_files import link_of

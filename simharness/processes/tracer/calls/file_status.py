@@ -37,6 +37,7 @@ from simharness.processes.tracer.file_system import Location
 from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.threads import USER_ID, HandlerResult, Thread
 from simharness.processes.tracer.virtual_files import link_of
+from simharness.support.units import NS_PER_S
 
 _BLOCK_BYTES: Final = 4096
 _DISK_BLOCKS: Final = (100 << 30) // _BLOCK_BYTES
@@ -57,7 +58,6 @@ _TERMINAL_DEVICE: Final = os.makedev(136, 0)
 """The device number of `/dev/pts/0`."""
 _OWNER_SHIFT: Final = 6
 """Moves the owner's permissions in a mode to where R_OK, W_OK and X_OK are."""
-_NS_PER_SECOND: Final = 1_000_000_000
 
 
 @handles("newfstatat")
@@ -104,7 +104,7 @@ def _stat_host_file(
         private_path = overlay.on_disk(location.project_path)
         mode = os.lstat(private_path).st_mode
         modified_ns = machine.disk.modified_ns(private_path)
-    seconds, rest_ns = divmod(modified_ns, _NS_PER_SECOND)
+    seconds, rest_ns = divmod(modified_ns, NS_PER_S)
     Stat(
         dev=status.st_dev,
         ino=status.st_ino,
@@ -168,7 +168,7 @@ def _simulated_status(machine: Machine, status: os.stat_result, real: str) -> St
     else:
         size = status.st_size
         links = status.st_nlink
-    seconds, rest_ns = divmod(record.modified_ns, _NS_PER_SECOND)
+    seconds, rest_ns = divmod(record.modified_ns, NS_PER_S)
     return Stat(
         dev=files.device_of(real),
         ino=record.number,

@@ -51,10 +51,10 @@ from simharness.processes.tracer.ptrace import system_call
 from simharness.processes.tracer.shared import bytecode
 from simharness.processes.tracer.threads import HandlerResult, Thread, Waiting
 from simharness.processes.tracer.virtual_files import link_of
+from simharness.support.units import NS_PER_S
 
 _CREATE_EXCLUSIVE: Final = os.O_CREAT | os.O_EXCL
 _FLAGS_OF_CREAT: Final = os.O_WRONLY | os.O_CREAT | os.O_TRUNC
-_NS_PER_SECOND: Final = 1_000_000_000
 
 
 def _rewritten_open_arguments(thread: Thread, location: Location) -> list[int]:
@@ -72,7 +72,7 @@ def _openat(machine: Machine, thread: Thread, directory: Int, address: int, flag
     if path.endswith(".pyc") and not location.is_private and not flags & WRITE_FLAGS:
         return _open_bytecode(machine, thread, location)
     # Opening a FIFO can block, so the shortcuts apply only while the machine has none.
-    if not location.is_rewritten and not flags & WRITE_FLAGS and not files.has_fifos:
+    if not location.is_rewritten and not flags & WRITE_FLAGS and not machine.disk.has_fifos:
         return RUN if location.is_private else RUN_FREE
 
     is_new = False
@@ -83,7 +83,7 @@ def _openat(machine: Machine, thread: Thread, directory: Int, address: int, flag
         is_new = is_missing or flags & os.O_TMPFILE == os.O_TMPFILE
         if is_new or flags & os.O_TRUNC:
             files.before_path_call(thread, [target])
-        elif not location.is_rewritten and not files.has_fifos:
+        elif not location.is_rewritten and not machine.disk.has_fifos:
             return RUN
 
     result = thread.attempt(*_rewritten_open_arguments(thread, location))
@@ -263,7 +263,7 @@ def _set_times(machine: Machine, thread: Thread) -> HandlerResult:
         record.modified_ns = thread.scheduler.wall_ns()
     elif fraction != UTIME_OMIT:
         unit_ns = 1 if name == "utimensat" else 1_000
-        record.modified_ns = seconds * _NS_PER_SECOND + fraction * unit_ns
+        record.modified_ns = seconds * NS_PER_S + fraction * unit_ns
     if target not in DEVICES:
         _notify_watchers(target, status, omits_access=omits_access, omits_modified=fraction == UTIME_OMIT)
     return 0
@@ -273,7 +273,7 @@ def _notify_watchers(target: str, status: os.stat_result, *, omits_access: bool,
     """Give a real file the times that it already has, so that Linux sends the inotify event of the guest's call."""
     times: list[int] = []
     for is_omitted, time_ns in ((omits_access, status.st_atime_ns), (omits_modified, status.st_mtime_ns)):
-        times += (0, UTIME_OMIT) if is_omitted else divmod(time_ns, _NS_PER_SECOND)
+        times += (0, UTIME_OMIT) if is_omitted else divmod(time_ns, NS_PER_S)
     buffer = (ctypes.c_long * len(times))(*times)
     path = ctypes.create_string_buffer(os.fsencode(target))
     with suppress(OSError):  # the file of a descriptor may have been deleted

@@ -17,16 +17,7 @@ from simharness.processes.tracer.abi.ipc import (
     IpcPerm,
 )
 from simharness.processes.tracer.abi.native import SemidDs
-from simharness.processes.tracer.abi.sem import (
-    GETALL,
-    GETPID,
-    GETVAL,
-    SEMMSL,
-    SEMOPM,
-    SETALL,
-    SETVAL,
-    SemBuf,
-)
+from simharness.processes.tracer.abi.sem import GETALL, GETPID, GETVAL, SEMMSL, SEMOPM, SETALL, SETVAL, SemBuf
 from simharness.processes.tracer.abi.shm import SHM_HUGETLB, ShmidDs
 from simharness.processes.tracer.call_results import NotSimulatedCallError
 from simharness.processes.tracer.calls.handler import handles

@@ -23,9 +23,9 @@ from simharness.processes.tracer.calls import signals
 from simharness.processes.tracer.calls.handler import handles
 from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.threads import HandlerResult, Thread, Wait, Waiting, Woken
+from simharness.processes.tracer.timers import NS_PER_US
+from simharness.support.units import NS_PER_MS
 
-_NS_PER_MS: Final = 1_000_000
-_NS_PER_MICROSECOND: Final = 1_000
 _BITS_PER_WORD: Final = 8 * ULONG.size
 
 
@@ -38,7 +38,7 @@ def _epoll_wait(
         return RUN
     go_runtime.detect_poller(thread, descriptor, events_at, count)
     timeout_ms = go_runtime.poll_timeout_ms(thread, timeout_ms)
-    deadline_ns = thread.deadline_after(None if timeout_ms < 0 else timeout_ms * _NS_PER_MS)
+    deadline_ns = thread.deadline_after(None if timeout_ms < 0 else timeout_ms * NS_PER_MS)
     if thread.process.may_have_signal or (mask and thread.call_name == "epoll_pwait"):
         # Called for its side effect: it clears `may_have_signal` if no signal is pending any more.
         thread.has_signal()
@@ -80,7 +80,7 @@ def _poll(machine: Machine, thread: Thread, address: int, count: Int, timeout: i
     if thread.call_name == "poll":
         timeout_at = 0  # `poll` takes its timeout by value
         timeout_ms = as_int(timeout)
-        timeout_ns = None if timeout_ms < 0 else timeout_ms * _NS_PER_MS
+        timeout_ns = None if timeout_ms < 0 else timeout_ms * NS_PER_MS
     else:
         timeout_at = timeout
         timeout_ns = thread.read_time(timeout_at) if timeout_at else None
@@ -108,7 +108,7 @@ def _select(
     timeout_at: int,
 ) -> Waiting[int | CallAction]:
     machine.virtual_files.update()
-    unit_ns = _NS_PER_MICROSECOND if thread.call_name == "select" else 1
+    unit_ns = NS_PER_US if thread.call_name == "select" else 1
     timeout_ns = thread.read_time(timeout_at, unit_ns) if timeout_at else None
     if timeout_ns == 0:
         return RUN

@@ -347,10 +347,8 @@ def _real_unix_name(machine: Machine, thread: Thread, name: bytes, *, creates: b
 
 def _guest_unix_name(machine: Machine, path: str | bytes) -> bytes:
     """Return the guest's `struct sockaddr_un` for a real path (str) or abstract name (bytes)."""
-    files = machine.files
-    if isinstance(path, bytes):
-        return _UNIX_FAMILY + path.removeprefix(files.abstract_prefix)
-    return _UNIX_FAMILY + (os.fsencode(files.guest_path(path)) + b"\0" if path else b"")
+    terminator = b"\0" if path and isinstance(path, str) else b""
+    return _UNIX_FAMILY + machine.guest_socket_name(path) + terminator
 
 
 def capacity_of(thread: Thread, address: int, length_at: int) -> int:
@@ -384,8 +382,7 @@ def _socket(machine: Machine, thread: Thread, family: Int, kind: Int, protocol: 
     if family == socket.AF_UNIX:
         return RUN
     if family == socket.AF_NETLINK and protocol == socket.NETLINK_ROUTE:
-        pid = thread.process.id
-        return machine.virtual_files.open(thread, NetlinkSocket(machine.interfaces, pid), kind)
+        return machine.virtual_files.open(thread, NetlinkSocket(machine.interfaces, thread.process.id), kind)
     if family == socket.AF_NETLINK:
         name = NETLINK_FAMILY_NAMES.get(protocol, protocol)
         raise _refusal(machine, thread, f"the netlink family {name}", errno.EPROTONOSUPPORT)

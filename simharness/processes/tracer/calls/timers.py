@@ -27,10 +27,7 @@ from simharness.processes.tracer.abi.siginfo import (
     SigEvent,
     TimerSigInfo,
 )
-from simharness.processes.tracer.abi.time import (
-    CLOCK_MONOTONIC,
-    CLOCK_PROCESS_CPUTIME_ID,
-)
+from simharness.processes.tracer.abi.time import CLOCK_MONOTONIC, CLOCK_PROCESS_CPUTIME_ID
 from simharness.processes.tracer.calls.handler import handles
 from simharness.processes.tracer.machine import Machine
 from simharness.processes.tracer.threads import HandlerResult, Thread, signal_bit

@@ -30,12 +30,7 @@ from simharness.processes.guest.hooks import before
 from simharness.processes.guest.stale_imports import StaleImportError
 from simharness.processes.shared import frames
 from simharness.processes.shared.event_log import EventLog
-from simharness.processes.tracer.guest import (
-    guest_random,
-    import_locks,
-    lock_holders,
-    numeric_libraries,
-)
+from simharness.processes.tracer.guest import guest_random, import_locks, lock_holders, numeric_libraries
 from simharness.processes.tracer.guest.process import PythonProcess, start_coverage
 from simharness.processes.tracer.shared.guest_script import CALL_GUEST, LIBC, enter_machine, request
 from simharness.simulator.hosts.external import SHARES_IMPORTS, STALE_IMPORT
