@@ -21,6 +21,7 @@ otherwise fails the run, so that the search starts again (`search/unshared_impor
 The check makes system calls only after a change of `sys.path`.
 """
 
+import logging
 import os
 import pkgutil
 import sys
@@ -28,13 +29,12 @@ from collections.abc import Callable, Collection, Container, Iterable, Iterator,
 from functools import partial
 from importlib.machinery import ModuleSpec, PathFinder
 from types import FunctionType, MethodType
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NamedTuple, NoReturn
 
 from simharness.processes.guest.hooks import before
 from simharness.processes.guest.import_hook import namespace_of
 from simharness.processes.guest.import_inputs import Binding, is_same
 from simharness.processes.guest.import_log import TIME_ZONE, Action, Import, ImportLog, Load, Query, Read, Write
-from simharness.processes.guest.pending_loggers import PendingLoggers
 
 _EXEMPT_PACKAGES: Final = ("simharness.", "unittest.mock.", "mock.", "freezegun.")
 """A test double is temporary. In a pytest session, an earlier test may have imported the module without it."""
@@ -42,6 +42,45 @@ _EXEMPT_PACKAGES: Final = ("simharness.", "unittest.mock.", "mock.", "freezegun.
 
 class StaleImportError(ImportError):
     """A module is stale, and it is too late to start the program again."""
+
+
+class _Settings(NamedTuple):
+    level: int
+    handlers: tuple[logging.Handler, ...]
+    propagate: bool
+    disabled: bool
+
+
+class PendingLoggers:
+    """The loggers that shared imports have created, by module. A template creates this object after its last import.
+
+    It keeps a program's log configuration away from the loggers of pending modules.
+    `dictConfig` disables or resets the loggers that exist, and a real process creates a library's loggers only
+    when it imports that library. A peer has inherited them from its template, so it puts their settings back at that import.
+    """
+
+    def __init__(self, loggers: Mapping[str, Iterable[logging.Logger]]) -> None:
+        self._loggers = loggers
+        self._settings = {
+            logger.name: _Settings(logger.level, tuple(logger.handlers), logger.propagate, logger.disabled)
+            for created in loggers.values()
+            for logger in created
+        }
+        """The settings of the loggers that a real process would not have yet, by name."""
+
+    def start(self) -> None:
+        """Begin to watch the program. A logger that it asks for by name exists from then on, and keeps its changes."""
+        before(logging.Manager, "getLogger", lambda _manager, name: self._settings.pop(name, None))
+
+    def accept(self, module: str) -> None:
+        """Give the loggers of a module the settings that its import has left."""
+        for logger in self._loggers.get(module, ()):
+            if settings := self._settings.pop(logger.name, None):
+                logger.handlers = [*settings.handlers]
+                logger.propagate = settings.propagate
+                logger.disabled = settings.disabled
+                if logger.level != settings.level:
+                    logger.setLevel(settings.level)
 
 
 class SearchChanges:

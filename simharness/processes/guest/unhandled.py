@@ -37,13 +37,12 @@ from collections.abc import Callable, Iterable
 from types import CoroutineType
 from typing import Any, Final
 
-from simharness.processes.guest import logged_errors, long_lived, real, start_lines
+from simharness.processes.guest import logged_errors, long_lived, real
 from simharness.processes.guest.failures import Failures
 from simharness.processes.guest.hooks import after_import, before, replace
-from simharness.processes.guest.start_lines import started_at
 from simharness.processes.guest.waiters import name_of
 from simharness.processes.shared import frames
-from simharness.processes.shared.frames import SourceLine
+from simharness.processes.shared.frames import CodeOrigin, SourceLine
 
 _FUTURES: Final = (asyncio.Future, concurrent.futures.Future)
 _OTHER_FUTURES: Final = (("multiprocessing.pool", "ApplyResult"), ("twisted.internet.defer", "DebugInfo"))
@@ -60,11 +59,13 @@ _PROGRAMMING_ERRORS: Final = (AssertionError, AttributeError, NameError, TypeErr
 _CANCELLED: Final = "<cancelled>"
 """Marks a coroutine whose task was cancelled before awaiting it. Coroutines take no attributes, so we use `__name__`."""
 _NETWORK_ERRORS: Final = (OSError, EOFError)
+_STARTED_AT: Final = "_simharness_started_at"
+_ASYNCIO_DIRECTORY: Final = asyncio.__file__.removesuffix("__init__.py")
 
 
 def install(failures: Failures) -> None:
     """Record the unhandled errors of this process from now on."""
-    start_lines.install()
+    _note_start_lines()
     long_lived.install()
     _watch_last_resorts(failures)
     _watch_coroutines(failures)
@@ -95,7 +96,7 @@ def _add_worker_error(
 
 def _watch_last_resorts(failures: Failures) -> None:
     def thread_failed(failure: threading.ExceptHookArgs) -> None:
-        _add_worker_error(failures, failure.thread, failure.exc_value, at=started_at(failure.thread))
+        _add_worker_error(failures, failure.thread, failure.exc_value, at=_started_at(failure.thread))
 
     def unraisable(failure: Any) -> None:
         # The finalizers of libraries often fail after their event loop is closed. The program cannot prevent that.
@@ -107,7 +108,7 @@ def _watch_last_resorts(failures: Failures) -> None:
         if isinstance(future, asyncio.Future) and context.get("message", "").endswith("never retrieved"):
             _add_unread(failures, future, context.get("exception"))
         else:
-            failures.add_background_error(context.get("exception"), at=started_at(context.get("handle")))
+            failures.add_background_error(context.get("exception"), at=_started_at(context.get("handle")))
 
     # The defaults are replaced too, because a hook of the program may call them.
     threading.excepthook = threading.__excepthook__ = thread_failed
@@ -278,7 +279,7 @@ def _add_unread(failures: Failures, future: Any, error: BaseException | None, *,
         return
     if isinstance(future, asyncio.Task):
         holder = name_of("the task", future.get_name())
-        stack = started_at(future)
+        stack = _started_at(future)
     elif hasattr(future, "failResult"):
         holder = "a Deferred"
         stack = logged_errors.stack_of_failure(future.failResult)
@@ -286,7 +287,7 @@ def _add_unread(failures: Failures, future: Any, error: BaseException | None, *,
         holder = "a pool's job"
     else:
         holder = "a future"
-        stack = [*started_at(future), getattr(future, _SET_AT)]
+        stack = [*_started_at(future), getattr(future, _SET_AT)]
     _add_worker_error(failures, future, error, f"No code read this error of {holder}:", at=stack, tolerated=tolerated)
 
 
@@ -337,3 +338,63 @@ def _is_about_to_be_read(future: Any) -> bool:
             if frame.f_code.co_qualname == "Future.result" and frame.f_locals.get("self") is future:
                 return True
     return False
+
+
+class _EmptyTraceback(list[Any]):
+    """Carries a handle's start line, since `asyncio.Handle` has slots. asyncio ignores an empty source traceback."""
+
+
+def _note_start_lines() -> None:
+    """From now on, note the line that starts each callback, task, thread and job of a pool.
+
+    Such work may run only code of the standard library, as `loop.call_soon(future.set_result, 1)` does. If it fails, its traceback
+    has no line of the program or of a package. The signature of the failure then names the line that started it.
+    """
+    loop = asyncio.BaseEventLoop
+    for name in ("call_soon", "call_soon_threadsafe", "call_later", "call_at"):
+        replace(loop, name, _wrap_scheduling(getattr(loop, name)))
+    replace(loop, "create_task", _wrap_create_task(loop.create_task))
+    before(threading.Thread, "start", _store_start_line)
+    before(concurrent.futures.Future, "__init__", _store_start_line)
+
+
+def _started_at(work: object) -> list[SourceLine]:
+    """Return the line that started a handle, task, thread or pool future as a one-line stack. It is empty if unknown."""
+    if isinstance(work, asyncio.Handle):
+        work = work._source_traceback  # type: ignore[attr-defined]  # private, so it has no stub
+    line = getattr(work, _STARTED_AT, None)
+    return [] if line is None else [line]
+
+
+def _store_start_line(work: object, *_: object, **__: object) -> None:
+    """Store on `work` the innermost running line outside the standard library and the simulator."""
+    frame = sys._getframe().f_back
+    while frame is not None and SourceLine.of(frame).origin >= CodeOrigin.STANDARD_LIBRARY:
+        frame = frame.f_back
+    if frame is not None:
+        setattr(work, _STARTED_AT, SourceLine.of(frame))
+
+
+def _wrap_scheduling(schedule: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(schedule)
+    def scheduled(*args: Any, **kwargs: Any) -> Any:
+        handle = schedule(*args, **kwargs)
+        caller = sys._getframe().f_back
+        # Nearly all callbacks are asyncio's own, such as the steps of tasks. They must stay cheap.
+        if handle._source_traceback is None and caller and not caller.f_code.co_filename.startswith(_ASYNCIO_DIRECTORY):
+            handle._source_traceback = _EmptyTraceback()
+            _store_start_line(handle._source_traceback)
+        return handle
+
+    return scheduled
+
+
+def _wrap_create_task(create: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(create)
+    def created(*args: Any, **kwargs: Any) -> Any:
+        task = create(*args, **kwargs)
+        if isinstance(task, asyncio.Task):  # a task factory may return anything
+            _store_start_line(task)
+        return task
+
+    return created

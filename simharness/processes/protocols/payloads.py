@@ -4,10 +4,11 @@
 `cut_frames` splits a TCP stream of an unknown protocol into length-prefixed messages.
 
 For example, `{"op": "put", "keys": [1, 2]}` is described as `op=put keys=[1, 2]` in each of these
-formats. Payloads are untrusted, so a pickle is never loaded: `pickles.py` builds placeholders instead.
+formats. Payloads are untrusted, so a pickle is never loaded: `_read_pickle` builds placeholders instead.
 """
 
 import json
+import pickletools
 import re
 import struct
 import zlib
@@ -18,7 +19,6 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from simharness.processes.protocols.pickles import MAX_OBJECT_ARGUMENTS, PickledDict, PickledObject, read_pickle
 from simharness.support.safe_repr import shown
 
 Decoder = Callable[[bytes], str | None]
@@ -127,7 +127,7 @@ def _decode_pickle(data: bytes) -> str | None:
     if not data.startswith(b"\x80") or not data.endswith(b"."):  # the opcodes PROTO and STOP
         return None
     try:
-        return _format_fields(read_pickle(data))
+        return _format_fields(_read_pickle(data))
     except (LookupError, AttributeError, TypeError):
         return None  # malformed
 
@@ -172,8 +172,8 @@ def _format_value(value: Any, depth: int) -> str:
         fields = _format_pairs(pairs, lambda *pair: ": ".join(_format_value(part, depth + 1) for part in pair))
         return "{" + ", ".join(fields) + "}"
     if isinstance(value, PickledObject):
-        arguments = ", ".join(_format_value(item, depth + 1) for item in value[1 : MAX_OBJECT_ARGUMENTS + 1])
-        if len(value) > MAX_OBJECT_ARGUMENTS + 1:
+        arguments = ", ".join(_format_value(item, depth + 1) for item in value[1 : _MAX_OBJECT_ARGUMENTS + 1])
+        if len(value) > _MAX_OBJECT_ARGUMENTS + 1:
             arguments += ", ..."
         return f"{_format_value(value[0], depth + 1)}({arguments})"
     if len(value) <= _MAX_LIST_ITEMS:
@@ -190,3 +190,91 @@ def _format_value(value: Any, depth: int) -> str:
 
 DECODERS: Final[tuple[Decoder, ...]] = (_decode_text, _decode_compressed, _decode_pickle, _decode_msgpack)
 """The formats that are recognised, in the order in which they are tried."""
+
+
+class PickledDict(list[Any]):
+    """A pickled dictionary as [key, value, key, value, ...], because placeholder keys may be unhashable."""
+
+
+class PickledObject(list[Any]):
+    """A placeholder for a pickled object: its class name, then its arguments, state and items."""
+
+
+_MAX_OBJECT_ARGUMENTS: Final = 3
+"""How many arguments of an object a report shows."""
+_MARK: Final = pickletools.markobject
+_EMPTY_CONTAINER_OPCODES: Final = {
+    "EMPTY_DICT": PickledDict,
+    "EMPTY_LIST": list,
+    "EMPTY_SET": list,
+    "EMPTY_TUPLE": tuple,
+}
+_CONSTANTS: Final = {"NONE": None, "NEWTRUE": True, "NEWFALSE": False}
+_APPEND_OPCODES: Final = ("APPEND", "APPENDS", "SETITEM", "SETITEMS", "ADDITEMS")
+_CONTAINER_OPCODES: Final = {"DICT": PickledDict, "LIST": list, "FROZENSET": tuple} | dict.fromkeys(
+    ("TUPLE", "TUPLE1", "TUPLE2", "TUPLE3"), tuple
+)
+
+
+def _read_pickle(data: bytes) -> Any:
+    """Return the value of a pickle, with placeholders for its dictionaries and objects.
+
+    A pickle is a program for a stack machine. This function runs that program, but builds placeholders
+    instead of objects. For example, `{"price": Decimal("1.5")}` becomes
+    `PickledDict(["price", PickledObject(["Decimal", ("1.5",)])])`.
+
+    `pickletools` lists what each opcode pops (`stack_before`) and pushes (`stack_after`). The *memo* stores
+    values for later reuse. A *mark* on the stack begins a variable number of operands.
+
+    A malformed pickle raises `ValueError`, `LookupError`, `AttributeError` or `TypeError`.
+    """
+    stack: list[Any] = []
+    memo: dict[Any, Any] = {}
+    for opcode, argument, _ in pickletools.genops(data):
+        if opcode.name == "MEMOIZE":
+            memo[len(memo)] = stack[-1]
+        elif opcode.name.endswith("PUT"):
+            memo[argument] = stack[-1]
+        elif opcode.name.endswith("GET"):
+            stack.append(memo[argument])
+        elif opcode.stack_after:
+            stack.append(_apply_opcode(opcode.name, argument, _pop_operands(stack, opcode.stack_before)))
+    return stack[-1]
+
+
+def _pop_operands(stack: list[Any], before: Sequence[Any]) -> list[Any]:
+    """Pop the operands that `before` describes. If it has a mark, that includes all items above the mark."""
+    start = len(stack) - len(before)
+    if _MARK in before:
+        mark = len(stack) - 1 - stack[::-1].index(_MARK)
+        del stack[mark]
+        start = mark - before.index(_MARK)
+    if start < 0:
+        raise IndexError(start)
+    operands = stack[start:]
+    del stack[start:]
+    return operands
+
+
+def _apply_opcode(name: str, argument: Any, operands: list[Any]) -> Any:
+    """Return what an opcode puts on the stack."""
+    if name == "MARK":
+        return _MARK
+    if name in _CONSTANTS:
+        return _CONSTANTS[name]
+    if name in _EMPTY_CONTAINER_OPCODES:
+        return _EMPTY_CONTAINER_OPCODES[name]()
+    if name in _APPEND_OPCODES:
+        operands[0].extend(operands[1:])
+        return operands[0]
+    if name in _CONTAINER_OPCODES:
+        return _CONTAINER_OPCODES[name](operands)
+    if name == "REDUCE" and operands[0] == ["encode"]:
+        return operands[1][0].encode("latin-1")  # protocol 2 stores bytes as a call of `codecs.encode`
+    if name.endswith("GLOBAL"):
+        # Keep only the name. STACK_GLOBAL pops the module and the name, while GLOBAL has "module name".
+        return PickledObject(operands[1:] or [argument.rpartition(" ")[2]])
+    if operands and isinstance(operands[0], PickledObject):  # a call, or BUILD
+        # Keep the name, and one more argument than is shown, for the ellipsis.
+        return PickledObject([*operands[0], *operands[1:]][: _MAX_OBJECT_ARGUMENTS + 2])
+    return PickledObject(operands) if operands else argument

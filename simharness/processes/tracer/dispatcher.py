@@ -34,10 +34,8 @@ from simharness.processes.tracer.abi.native import CALL_NAMES, NUMBER, RESULT
 from simharness.processes.tracer.call_results import DONE, DONE_FREE, RUN, RUN_FREE, CallAction, NotSimulatedCallError
 from simharness.processes.tracer.calls import (  # noqa: F401  # importing a module registers its handlers
     children,
-    clocks,
     descriptors,
     directories,
-    execve,
     file_status,
     files,
     futexes,

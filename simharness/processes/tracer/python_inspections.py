@@ -20,8 +20,8 @@ from typing import Final
 
 from simharness.processes.tracer.dispatcher import Dispatcher
 from simharness.processes.tracer.machine import Machine
-from simharness.processes.tracer.python_signals import GIL_WAIT_NS, call_guest, interrupt_guest
 from simharness.processes.tracer.shared.guest_script import ThreadState
+from simharness.processes.tracer.signals import GIL_WAIT_NS, call_guest, interrupt_guest
 from simharness.processes.tracer.threads import Process, Thread, Wait, signal_bit
 
 _ANSWER_TIMEOUT_NS: Final = 20 * GIL_WAIT_NS

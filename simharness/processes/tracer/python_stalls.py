@@ -20,8 +20,8 @@ import msgspec
 from simharness.processes.faults.delays import PROGRAM_STALLED
 from simharness.processes.shared.stall_faults import StallHit  # noqa: TC001  # it is loaded anyway
 from simharness.processes.tracer.machine import Machine
-from simharness.processes.tracer.python_signals import call_guest
 from simharness.processes.tracer.shared import visit_batch
+from simharness.processes.tracer.signals import call_guest
 from simharness.processes.tracer.threads import Thread
 
 

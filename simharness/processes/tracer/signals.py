@@ -6,6 +6,11 @@ simulated wait as merely stopped, so the tracer must wake that thread.
 The tracer sometimes sends a signal in the kernel's name, such as SIGCHLD. Linux forbids forging the
 `si_code` of such a signal, so the code is *disguised* as a large negative number.
 `calls/signals.py` restores it before the guest sees it.
+
+Two signals to its main thread make a peer's Python process run our instrumentation.
+Both lead to the same handler in `guest/process.py`, which asks the tracer what to do.
+`CALL_GUEST` has a Python handler, which runs only when control returns to the interpreter.
+`INTERRUPT_GUEST` has a C handler, so it also reaches a thread that waits inside a C library.
 """
 
 import ctypes
@@ -14,10 +19,15 @@ from typing import Final
 
 from simharness.processes.tracer.abi.siginfo import SI_TKILL, SigInfo
 from simharness.processes.tracer.ptrace import system_call
+from simharness.processes.tracer.shared.guest_script import CALL_GUEST, INTERRUPT_GUEST
 from simharness.processes.tracer.threads import Process, Thread, Woken, signal_bit
 
 DISGUISE_OFFSET: Final = -1_000
 """Added to an `si_code` to disguise it."""
+_ENDED_BY_ANY_SIGNAL: Final = ("pause", "rt_sigsuspend")
+"""Calls in which a program would notice `CALL_GUEST`. Python retries other calls after a signal."""
+GIL_WAIT_NS: Final = 5_000_000
+"""The timeout with which a thread waits for the GIL: Python's switch interval."""
 
 
 def send(thread: Thread, number: int, info: bytes = b"", *, to_process: bool = True) -> None:
@@ -76,3 +86,29 @@ def disguised(info: SigInfo) -> bytes:
     if copy.code >= 0 or copy.code == SI_TKILL:
         copy.code += DISGUISE_OFFSET
     return bytes(copy)
+
+
+def call_guest(process: Process) -> bool:
+    """Send `CALL_GUEST` to the main thread if that is harmless. Return whether it was sent."""
+    if not process.is_warm or not process.threads or process.threads[0].call_name in _ENDED_BY_ANY_SIGNAL:
+        return False
+    return _send_if_handled(process.threads[0], CALL_GUEST)
+
+
+def interrupt_guest(process: Process) -> bool:
+    """Send `INTERRUPT_GUEST` to the main thread if it is waiting. Return whether it was sent."""
+    thread = process.threads[0]
+    if (wait := thread.wait) is None or not wait.is_interruptible:
+        return False
+    is_short = wait.deadline_ns is not None and wait.deadline_ns <= thread.scheduler.now_ns + GIL_WAIT_NS
+    if is_short and thread.call_name == "futex":
+        return False  # The thread may be waiting for the GIL, which the handler needs too.
+    return _send_if_handled(thread, INTERRUPT_GUEST)
+
+
+def _send_if_handled(thread: Thread, number: int) -> bool:
+    masks = thread.signal_masks()
+    is_handled = bool(masks.caught & ~masks.blocked & signal_bit(number))
+    if is_handled:
+        send(thread, number, to_process=False)
+    return is_handled
