@@ -90,7 +90,7 @@ class TurnRunner:
         self._send_signals(turn)
 
     def _report_turn(self, wake_ns: int | None, calls_before: int) -> TurnEnd:
-        """Collect the turn's output. `wake_ns` is when the scheduler must run again, on the monotonic clock."""
+        """Collect the turn's output. `wake_ns` is when the threads must run again, on the monotonic clock."""
         machine = self.machine
         machine.virtual_files.update()
         packets = machine.stack.take_outgoing()

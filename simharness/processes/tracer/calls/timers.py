@@ -6,7 +6,7 @@ Linux has three timer interfaces. All are built on `IntervalTimer`, and differ i
 - A POSIX timer (`timer_create`) sends a signal of the guest's choice. It is in `ProcessTimers.posix`.
 - A timerfd becomes readable. It belongs to its `TimerFile`.
 
-The scheduler fires timers only while no thread is running. Nothing cancels the timers of a process
+The dispatcher fires timers only while no thread is running. Nothing cancels the timers of a process
 that has ended, so their callbacks check `process.threads`, which is then empty. `handler.py`
 explains what handlers return.
 """
