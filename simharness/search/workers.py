@@ -15,7 +15,7 @@ import os
 import signal
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator
-from contextlib import AbstractContextManager, ExitStack, suppress
+from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from dataclasses import dataclass
 from functools import cache
 from itertools import chain, islice
@@ -29,7 +29,13 @@ from simharness.simulator.scenario.scenario import Scenario
 from simharness.support.child_process import real_seconds
 from simharness.support.dask_cluster import Cluster, RemoteWorker
 from simharness.support.run_context.debugging import Debugging, current_debugging, debugging
-from simharness.support.run_context.process_snapshots import current_use, drop_snapshots, using_snapshots
+from simharness.support.run_context.process_snapshots import (
+    are_snapshots_disabled,
+    current_use,
+    disabling_snapshots,
+    drop_snapshots,
+    using_snapshots,
+)
 from simharness.support.run_context.progress import also_at_checkpoints, on_failure
 from simharness.support.worker_pool import Call, Worker, WorkerPool
 from simharness.support.worker_process import WorkerSetup, send_notice
@@ -135,6 +141,8 @@ class _SpeculativeJob(NamedTuple):
     contexts: list[JobContext]
     uses_snapshots: bool
     series: int
+    is_cold: bool = False
+    """Whether snapshots are disabled, even for a job that asks for them itself."""
 
     def answer(self) -> _Answer | None:
         """Run the job. Return None on an error or a breakpoint, which the user will see in the rerun."""
@@ -143,6 +151,7 @@ class _SpeculativeJob(NamedTuple):
             suppress(Exception, _Abandoned),
             debugging(setting),
             using_snapshots(is_on=self.uses_snapshots),
+            disabling_snapshots() if self.is_cold else nullcontext(),
             ExitStack() as stack,
         ):
             collected = [(context, stack.enter_context(context.collecting())) for context in self.contexts]
@@ -322,8 +331,9 @@ class Workers:
             at_breakpoints = current_debugging().at_breakpoints
             contexts = [new_context() for new_context in JOB_CONTEXT.of_all_plugins()]
             uses_snapshots = current_use() is not None
+            is_cold = are_snapshots_disabled()
             self._expected = (
-                _SpeculativeJob(job, at_breakpoints, contexts, uses_snapshots, self._series) for job in jobs
+                _SpeculativeJob(job, at_breakpoints, contexts, uses_snapshots, self._series, is_cold) for job in jobs
             )
 
     def forget(self) -> None:

@@ -286,7 +286,9 @@ def test_a_repeated_search_is_as_long_as_the_original(tmp_path: Path, option: st
 
 @pytest.mark.nightly
 def test_a_repeated_search_keeps_snapshots_off(tmp_path: Path) -> None:
-    change = _LATE_ERROR.replace('"--hypothesis-seed=1" in result.options', 'os.environ.get("SIMHARNESS_NO_SNAPSHOTS")')
+    change = _LATE_ERROR.replace(
+        '"--hypothesis-seed=1" in result.options', "sim.support.run_context.process_snapshots.are_snapshots_disabled()"
+    )
     for options in (("--sim-no-snapshots",), ()):
         code, text = session(tmp_path, change, *options, FIXED="1")
         assert (code, "no peer has the kind other" in text) == (1, True), text

@@ -5,8 +5,7 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.processes.disk.disk_calls import FileChange
-from simharness.processes.host.file_names import without_values
-from simharness.processes.host.file_sites import FileSites
+from simharness.processes.host.file_sites import FileSites, without_values
 from simharness.processes.program.host import ProgramHost
 from simharness.processes.program.template_process import TemplateKey, warm_template
 from simharness.processes.shared.interactions import INTERACTION, Site, interaction_of

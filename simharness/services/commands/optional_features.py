@@ -16,7 +16,7 @@ from typing import Final
 from simharness.processes.containment import confinement
 from simharness.processes.net.errors import failure
 from simharness.processes.tracer.abi.x86_64 import ARCH_SET_CPUID
-from simharness.processes.tracer.calls.shared_memory import new_segment
+from simharness.processes.tracer.ipc import new_segment
 from simharness.processes.tracer.ptrace import system_call
 from simharness.processes.tracer.requirements import Requirement, expect
 

@@ -39,7 +39,7 @@ _IDLE_POLLS: Final = 4
 _MAX_SETTLE_SECONDS: Final = 5
 """A rank that never waits, for example because it polls, is not waited for any longer."""
 _SHOWN_FRAMES: Final = 5
-_OUR_FRAMES: Final = ("/simharness/systems/", "<frozen runpy>")
+_OUR_FRAMES: Final = ("/simharness/systems/", "/simharness/processes/", "<frozen runpy>")
 _READ_BYTES: Final = 1 << 16
 _RECORDS: Final[msgspec.json.Decoder[Record]] = msgspec.json.Decoder(Record)
 
