@@ -6,17 +6,13 @@ their exit status go to the user, and never into the run's events. They may chan
 
 import os
 import signal
-from typing import TYPE_CHECKING, Final
 
 from simharness.processes.shared.process_protocol import CommandProgress
-from simharness.processes.tracer.calls import signals
+from simharness.processes.tracer import signals
+from simharness.processes.tracer.command_outcome import SHELL_SIGNAL_OFFSET
+from simharness.processes.tracer.processes import Processes
 from simharness.processes.tracer.shared.protocol import Boot
 from simharness.processes.tracer.threads import Process
-
-if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
-
-_SHELL_SIGNAL_OFFSET: Final = 128
 
 
 class DebugCommands:
@@ -25,8 +21,8 @@ class DebugCommands:
     start: Boot
     """The request for the latest command."""
 
-    def __init__(self, machine: "ExecutableMachine") -> None:
-        self._machine = machine
+    def __init__(self, processes: Processes) -> None:
+        self._processes = processes
         self._main: Process | None = None
         self._progress: CommandProgress | None = None
         """None until the first command."""
@@ -37,7 +33,6 @@ class DebugCommands:
         self._main = process
         self._progress = self._progress or CommandProgress([])
         process.is_debug_command = process.belongs_to_sidecar = True
-        self._machine.files.show_real_paths((*self._machine.start.template.visible, *start.debug_visible))
 
     def write(self, stream: str, data: bytes) -> None:
         """Keep output for the user."""
@@ -49,7 +44,7 @@ class DebugCommands:
         assert self._progress is not None
         if process is self._main:
             code = os.waitstatus_to_exitcode(status)
-            self._progress.status = code if code >= 0 else _SHELL_SIGNAL_OFFSET - code
+            self._progress.status = code if code >= 0 else SHELL_SIGNAL_OFFSET - code
             self._progress.has_executed = process.has_executed or code < 0
 
     def take_progress(self) -> CommandProgress | None:
@@ -61,6 +56,6 @@ class DebugCommands:
 
     def interrupt(self) -> None:
         """Kill all debug commands."""
-        for process in list(self._machine.processes.alive):
+        for process in list(self._processes.alive):
             if process.is_debug_command and process.threads:
                 signals.send(process.threads[0], signal.SIGKILL)

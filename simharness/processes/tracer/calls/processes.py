@@ -1,26 +1,29 @@
-"""Track a machine's processes and threads, and handle `clone`, `execve` and `exit`.
+"""Handle `clone`, `execve` and `exit`, and the calls that return the ids of a thread. Waiting for children is in `children.py`.
 
-Every thread has two ids. The *real* id (`Thread.tid`, `Process.pid`) comes from the kernel and
-differs between runs. Traced programs (*guests*) see only the *virtual* id, which is assigned in
-order of creation. `Processes` translates between them. Waiting for children is in `children.py`.
+The path that a traced program (a *guest*) uses may really lead elsewhere, for example to the peer's
+disk. The argument is then rewritten to point into the guest's scratch memory (`path_arguments.py`).
+The first scratch slot holds the real path, and the second holds a new `argv` for a script.
 """
 
 import errno
 import os
+import posixpath
 import signal
-from pathlib import PurePath
-from typing import TYPE_CHECKING, Final
+import stat
+from pathlib import Path, PurePath
+from typing import Final
 
 from simharness.processes.net.errors import failure
-from simharness.processes.tracer import instructions
-from simharness.processes.tracer.abi.c_types import INT, Int
-from simharness.processes.tracer.abi.native import ARGUMENTS, CLONE_CHILD_TID, CLONE_PARENT_TID, RESULT
+from simharness.processes.shared.sdk_output import SDK_DEVICE, SDK_VARIABLE, VARIABLE_CHANGED
+from simharness.processes.tracer import futexes, instructions, warm_exec
+from simharness.processes.tracer.abi.c_types import INT, POINTER, Int
+from simharness.processes.tracer.abi.fcntl import AT_FDCWD
+from simharness.processes.tracer.abi.limits import BINPRM_BUF_SIZE
+from simharness.processes.tracer.abi.native import ARGUMENTS, CLONE_CHILD_TID, CLONE_PARENT_TID, RESULT, SCRATCH_ADDRESS
 from simharness.processes.tracer.abi.resource import Rusage
 from simharness.processes.tracer.abi.sched import (
     CLONE_CHILD_CLEARTID,
     CLONE_CHILD_SETTID,
-    CLONE_FILES,
-    CLONE_FS,
     CLONE_NEWCGROUP,
     CLONE_NEWIPC,
     CLONE_NEWNET,
@@ -31,229 +34,26 @@ from simharness.processes.tracer.abi.sched import (
     CLONE_PARENT,
     CLONE_PARENT_SETTID,
     CLONE_PIDFD,
-    CLONE_THREAD,
     CLONE_UNTRACED,
     CLONE_VFORK,
     CLONE_VM,
-    CSIGNAL,
 )
-from simharness.processes.tracer.calls import children, futexes, signals
-from simharness.processes.tracer.calls.action import DONE, CallAction
-from simharness.processes.tracer.calls.handler import HandlerResult, NotSimulatedCallError, handles
+from simharness.processes.tracer.call_results import DONE, CallAction, NotSimulatedCallError
+from simharness.processes.tracer.calls.handler import handles
+from simharness.processes.tracer.calls.path_arguments import SLOT_BYTES, rewritten_arguments, store_path
 from simharness.processes.tracer.known_programs import is_shell, is_tool, script_of
-from simharness.processes.tracer.ptrace import EXEC_STOP, EXIT_STOP, system_call
-from simharness.processes.tracer.threads import INIT_ID, Process, Thread, Wait, Waiting
+from simharness.processes.tracer.machine import Machine
+from simharness.processes.tracer.processes import release_vfork_parent
+from simharness.processes.tracer.ptrace import EXEC_STOP, EXIT_STOP
+from simharness.processes.tracer.threads import HandlerResult, Thread, Wait, Waiting
+from simharness.processes.tracer.virtual_files import link_of
 
-if TYPE_CHECKING:
-    from simharness.processes.tracer.machine import ExecutableMachine
-
-FIRST_ID: Final = 4_200_000
-"""Above Linux's maximum pid of 4,194,304, so an untranslated id can never hit a real process."""
 _NAMESPACES: Final = (
     CLONE_NEWNS | CLONE_NEWCGROUP | CLONE_NEWUTS | CLONE_NEWIPC | CLONE_NEWUSER | CLONE_NEWPID | CLONE_NEWNET
 )
 
 
-class Processes:
-    """The process table of one machine.
-
-    `add` registers each new thread, and `thread_ended` removes it. A process is in `alive` as long
-    as it has a thread, and may then stay in `zombies`. Virtual ids are never reused.
-    """
-
-    def __init__(self, machine: "ExecutableMachine", first_id: int) -> None:
-        self._machine = machine
-        self._first_id = first_id
-        self._last_id = first_id
-        self.alive: list[Process] = []
-        """Oldest first."""
-        self.ends = 0
-        """How many processes have exited. A blocked `wait4` watches this number."""
-        self._virtual_ids: dict[int, int] = {}
-        """Maps real to virtual ids. Entries outlive their thread, which a pending signal may name."""
-        self._threads: dict[int, Thread] = {}
-        """The live threads, by virtual id."""
-        self.zombies: list[Process] = []
-        """The processes that have ended, and that their parents have not waited for."""
-
-    def add(self, tid: int, creator: Thread | None = None, flags: int = 0) -> Thread:
-        """Register a new thread, and make it runnable.
-
-        `creator` is the thread that called `clone` with `flags`, or None if the tracer started the
-        process. Without CLONE_THREAD, the thread gets a new `Process`.
-        """
-        self._machine.tracees.wait_for_new(tid)
-        self._last_id += 1
-        if creator is not None and flags & CLONE_THREAD:
-            process = creator.process
-        else:
-            process = self._create_process(tid, creator, flags)
-            self.alive.append(process)
-        if creator is not None and _has_unusual_sharing(flags):
-            process.has_unusual_sharing = creator.process.has_unusual_sharing = True
-        self._virtual_ids[tid] = self._last_id
-        thread = self._threads[self._last_id] = Thread(self._machine, process, tid)
-        self._machine.scheduler.runnable.append(thread)
-        return thread
-
-    def _create_process(self, pid: int, creator: Thread | None, flags: int) -> Process:
-        process = Process(pid, self._last_id, creator.process if creator else None)
-        process.start_ns = self._machine.scheduler.now_ns
-        if creator is None:
-            return process
-        if flags & CLONE_PARENT:
-            process.parent = creator.process.parent
-            process.exit_signal = creator.process.exit_signal
-        else:
-            process.exit_signal = flags & CSIGNAL
-        if flags & CLONE_VM:
-            process.address_space = creator.process.address_space
-        return process
-
-    def replace_thread(self, thread: Thread, tid: int) -> None:
-        """Point `thread` at its replacement, such as a copy from a snapshot, whose real id is `tid`. The virtual id stays."""
-        self._machine.tracees.wait_for_new(tid)
-        self._virtual_ids[tid] = self._virtual_ids[thread.tid]
-        thread.tid = tid
-        self._machine.tracees.by_tid[tid] = thread
-
-    def replace_process(self, thread: Thread, pid: int) -> Thread:
-        """Kill the real process of a lone thread, and let the new process `pid` take its place. Return the thread."""
-        tracees = self._machine.tracees
-        old_pid = thread.tid
-        self.replace_thread(thread, pid)
-        del tracees.by_tid[old_pid]  # so that no guest learns of its end
-        system_call("pidfd_send_signal", thread.process.pidfd, signal.SIGKILL)
-        while tracees.next_stop() != (old_pid, 0):
-            pass
-        thread.process.replace_by_copy(pid)
-        return thread
-
-    def virtual_id(self, real_id: int) -> int:
-        """Translate a real id. A process outside the machine appears as init.
-
-        Zero, negative ids and ids that are already virtual are returned unchanged.
-        """
-        return self._virtual_ids.get(real_id, INIT_ID) if 0 < real_id < FIRST_ID else real_id
-
-    def thread(self, virtual_id: int) -> Thread:
-        """Return the thread with this id. The id of a process is that of its main thread.
-
-        Raises:
-            OSError: ESRCH.
-        """
-        thread = self._threads.get(virtual_id)
-        if thread is None or thread.has_ended:
-            raise failure(errno.ESRCH)
-        return thread
-
-    def has_ended(self, virtual_id: int) -> bool:
-        """Tell whether this is the id of a thread that has ended."""
-        return self._first_id < virtual_id <= self._last_id and virtual_id not in self._threads
-
-    def process(self, virtual_id: int) -> Process:
-        """Return the process with this id, which may be a zombie.
-
-        Raises:
-            OSError: ESRCH.
-        """
-        for zombie in self.zombies:
-            if zombie.id == virtual_id:
-                return zombie
-        return self.thread(virtual_id).process
-
-    def members(self, group: int) -> list[Process]:
-        """Return the processes of a group, zombies included."""
-        return [process for process in (*self.alive, *self.zombies) if process.group == group]
-
-    def take_main_id(self, thread: Thread) -> None:
-        """Re-register a thread after `execve`, which has made it the main thread of its process."""
-        self._threads = {virtual_id: other for virtual_id, other in self._threads.items() if other is not thread}
-        self._threads[self._virtual_ids[thread.tid]] = thread
-
-    def reap(self, process: Process) -> None:
-        """Block until a dying process is gone. It dies in real time, so nothing else may run meanwhile."""
-        while process.threads:
-            self._machine.tracees.next_stop()
-
-    def kill_all(self) -> None:
-        """Kill all processes, without letting them notice each other's deaths."""
-        dying = list(self.alive)
-        for process in dying:
-            process.parent = None
-            process.parent_death_signal = 0
-            process.is_killed = True
-            system_call("pidfd_send_signal", process.pidfd, signal.SIGKILL)
-        for process in dying:
-            self.reap(process)
-
-    def forget_all(self) -> None:
-        """Drop all processes without killing them. They are parked, and belong to another tracer."""
-        for process in self.alive:
-            for thread in process.threads:
-                self._machine.scheduler.end_wait(thread)
-                if thread.call is not None:
-                    thread.call.close()
-            process.close()
-        self.alive.clear()
-
-    def thread_ended(self, thread: Thread, status: int) -> None:
-        """Remove a thread that has exited, and its process if no other thread remains."""
-        process = thread.process
-        scheduler = self._machine.scheduler
-        scheduler.end_wait(thread)
-        if thread.call is not None and thread is not scheduler.running:
-            thread.call.close()
-        process.threads.remove(thread)
-        self._threads.pop(self._virtual_ids[thread.tid], None)
-        if not process.threads:
-            self._process_ended(process, status)
-        elif thread.call_name == "exit" and thread.clear_tid_address:
-            futexes.wake_joiner(thread)
-
-    def _process_ended(self, process: Process, status: int) -> None:
-        self.alive.remove(process)
-        self.ends += 1
-        # The process's file locks are now free. Counting a call makes `Thread.retry` try again.
-        self._machine.scheduler.calls += 1
-        process.close()
-        process.status = status
-        self.zombies = [zombie for zombie in self.zombies if zombie.parent is not process]
-        release_vfork_parent(process)
-        self._machine.process_ended(process, status)
-        for child in [child for child in self.alive if child.parent is process]:
-            child.parent = None
-            if child.parent_death_signal and child.threads:
-                signals.send(child.threads[0], child.parent_death_signal)
-        if children.tell_parent(process):
-            self.zombies.append(process)
-
-
-def _has_unusual_sharing(flags: int) -> bool:
-    """Return whether these `clone` flags create neither a normal thread nor a normal process.
-
-    A thread shares descriptors, working directory and memory, and a process shares none of them.
-    Snapshots cannot copy anything in between.
-    """
-    all_resources = CLONE_FILES | CLONE_FS | CLONE_VM
-    shared = flags & all_resources
-    if flags & CLONE_VFORK:
-        shared &= ~CLONE_VM  # the memory is shared only until `execve`
-    expected = all_resources if flags & CLONE_THREAD else 0
-    return shared != expected
-
-
-def release_vfork_parent(process: Process) -> None:
-    """Resume the thread that has created this process with `vfork`."""
-    parent = process.vfork_parent
-    process.vfork_parent = None
-    if parent is not None and not parent.has_ended:
-        parent.machine.scheduler.wake(parent)
-
-
-def clone_into(
-    thread: Thread, machine: "ExecutableMachine", flags: int, replaced: Thread | None = None
-) -> Thread | None:
+def clone_into(machine: Machine, thread: Thread, flags: int, replaced: Thread | None = None) -> Thread | None:
     """Run the thread's pending `clone` or `fork`, and add the child to `machine`, or put it in the place of `replaced`.
 
     Return the child, or None if the call failed. On success the parent is still inside the call,
@@ -292,9 +92,9 @@ def _restore_arguments(thread: Thread, saved: list[int]) -> None:
     thread.store_registers()
 
 
-def fork_template(thread: Thread, machine: "ExecutableMachine", replaced: Thread | None = None) -> Thread:
+def fork_template(machine: Machine, thread: Thread, replaced: Thread | None = None) -> Thread:
     """Fork a template, a preloaded Python process waiting in `clone`. See `clone_into` for the arguments."""
-    child = clone_into(thread, machine, thread.arguments[0] | CLONE_PARENT, replaced)
+    child = clone_into(machine, thread, thread.arguments[0] | CLONE_PARENT, replaced)
     if child is None:
         raise failure(-thread.registers[RESULT])
     thread.enter()
@@ -302,7 +102,7 @@ def fork_template(thread: Thread, machine: "ExecutableMachine", replaced: Thread
 
 
 @handles("clone", "fork", "vfork")
-def _clone(thread: Thread, flags: int) -> Waiting[int | CallAction]:
+def _clone(machine: Machine, thread: Thread, flags: int) -> Waiting[int | CallAction]:
     if thread.call_name == "fork":
         flags = signal.SIGCHLD
     elif thread.call_name == "vfork":
@@ -311,13 +111,13 @@ def _clone(thread: Thread, flags: int) -> Waiting[int | CallAction]:
         raise failure(errno.EPERM)
     if flags & (CLONE_PIDFD | CLONE_UNTRACED):
         raise NotSimulatedCallError("clone with CLONE_PIDFD or CLONE_UNTRACED", errno.EINVAL)
-    if thread is thread.machine.ready_template:
+    if thread is machine.ready_template:
         # A template stays stopped here, and `fork_template` runs the call on its behalf.
         yield Wait(is_interruptible=False)
-    child = clone_into(thread, thread.machine, flags)
+    child = clone_into(machine, thread, flags)
     if child is None:
         return DONE
-    virtual_id = thread.machine.processes.virtual_id(child.tid)
+    virtual_id = machine.processes.virtual_id(child.tid)
     if flags & CLONE_VFORK:
         child.process.vfork_parent = thread
         child.process.is_worker = False  # an exit before `execve` only says that the program could not start
@@ -326,7 +126,7 @@ def _clone(thread: Thread, flags: int) -> Waiting[int | CallAction]:
     return virtual_id
 
 
-def execute(thread: Thread, name: str, arguments: list[int]) -> bool:
+def _execute(machine: Machine, thread: Thread, name: str, arguments: list[int]) -> bool:
     """Run the pending `execve` with these arguments, and rename the process to `name`. Return whether it has succeeded."""
     saved: list[int] = thread.registers[:]
     if thread.enter(*arguments) != EXEC_STOP:
@@ -339,55 +139,131 @@ def execute(thread: Thread, name: str, arguments: list[int]) -> bool:
     while len(process.threads) > 1:
         thread.tracees.next_stop()
     process.replace_program(name)
+    machine.timers[process].drop_posix_timers()
     command = os.fsdecode(process.read_file("cmdline")).split("\0")
-    own_folders = (*thread.machine.start.template.project, str(thread.machine.disk.files))
+    own_folders = (*machine.start.template.project, str(machine.disk.files))
     executable = process.link("exe")
     process.is_shell = is_shell(executable)
     process.script = PurePath(script_of(executable, command)).name
-    process.is_worker = process is thread.machine.outcome.main or not is_tool(executable, command, own_folders)
-    thread.machine.processes.take_main_id(thread)
+    process.is_worker = process is machine.outcome.main or not is_tool(executable, command, own_folders)
+    machine.processes.take_main_id(thread)
     thread.clear_tid_address = 0
-    instructions.after_execve(thread)
+    instructions.after_execve(machine, thread)
     release_vfork_parent(process)
     return True
 
 
+@handles("execve")
+def _execve(machine: Machine, thread: Thread, path_at: int) -> HandlerResult:
+    return _execute_path(machine, thread, AT_FDCWD, thread.read_text(path_at), path_index=0)
+
+
+@handles("execveat")
+def _execveat(machine: Machine, thread: Thread, directory: Int, path_at: int) -> HandlerResult:
+    path = thread.read_text(path_at)
+    if path:
+        return _execute_path(machine, thread, directory, path, path_index=1)
+    # Without a path, the descriptor is the program itself.
+    _execute(machine, thread, posixpath.basename(link_of(thread, directory)), thread.arguments)
+    return DONE
+
+
+def _execute_path(machine: Machine, thread: Thread, directory: int, path: str, path_index: int) -> HandlerResult:
+    """Start the program at `path`, which is argument number `path_index` of the current call."""
+    thread.process.is_worker = False  # if the call fails, its exit status only tells that to the parent
+    files = machine.files
+    location = files.locate(thread, path, directory)
+    arguments = rewritten_arguments(thread, path_index, location)
+    interpreter = _read_shebang(location.real) if location.is_rewritten else []
+    if interpreter:
+        # The kernel would reveal the script's real path to the interpreter, so start the
+        # interpreter directly. As in the kernel, the script's path replaces argv[0].
+        arguments[path_index] = store_path(thread, files.locate(thread, os.fsdecode(interpreter[0])).real)
+        argv_index = path_index + 1
+        rest_at = arguments[argv_index] + POINTER.size
+        arguments[argv_index] = _store_argv(thread, [*interpreter, os.fsencode(path)], rest_at)
+    # A copy of the template calls `execve` before its command begins only to ask for a cold start.
+    wants_cold_start = thread.process.warm_exec is not None and not thread.process.is_warm
+    if _execute(machine, thread, posixpath.basename(path), arguments) and not wants_cold_start:
+        _report_other_sdk_file(machine, thread)
+        warm_exec.start_if_possible(machine, thread, path)
+    return DONE
+
+
+def _report_other_sdk_file(machine: Machine, thread: Thread) -> None:
+    """Fail the run if a program that has just been loaded would write its assertions elsewhere."""
+    for entry in os.fsdecode(thread.process.read_file("environ")).split("\0"):
+        name, _, value = entry.partition("=")
+        if name == SDK_VARIABLE and value != SDK_DEVICE:
+            machine.output.add_failure(SDK_VARIABLE, VARIABLE_CHANGED)
+
+
+def _read_shebang(real: str) -> list[bytes]:
+    """Return an executable script's interpreter and its optional argument, or [] for other files."""
+    status = Path(real).stat()
+    if not (stat.S_ISREG(status.st_mode) and status.st_mode & stat.S_IXUSR):
+        return []
+    with Path(real).open("rb") as file:
+        line = file.readline(BINPRM_BUF_SIZE)
+    return line[2:].strip().split(None, 1) if line.startswith(b"#!") else []
+
+
+def _store_argv(thread: Thread, prefix: list[bytes], rest_at: int) -> int:
+    """Build an argv array in the second scratch slot, and return its address.
+
+    The array holds `prefix`, followed by the entries of the guest's array at `rest_at`.
+    """
+    address = SCRATCH_ADDRESS + SLOT_BYTES
+    strings = b""
+    pointers = b""
+    for word in prefix:
+        pointers += POINTER.pack(address + len(strings))
+        strings += word + b"\0"
+    while any(pointers[-POINTER.size :]):  # a null pointer ends the array
+        pointers += thread.read(rest_at, POINTER.size)
+        rest_at += POINTER.size
+    if len(strings + pointers) > SLOT_BYTES:
+        raise NotSimulatedCallError("a script with very many arguments", errno.E2BIG)
+    thread.write(address, strings + pointers)
+    return address + len(strings)
+
+
 @handles("exit")
-def _exit(thread: Thread) -> Waiting[CallAction]:
+def _exit(machine: Machine, thread: Thread) -> Waiting[CallAction]:
     process = thread.process
     if thread.tid == process.pid and len(process.threads) > 1:
         # Linux reports the main thread's exit only after all other threads have exited. So pretend
         # that it has exited, and delay the real call until then.
         INT.store(thread, thread.clear_tid_address, 0)
-        futexes.wake_joiner(thread)
+        futexes.wake_joiner(machine.futexes, thread)
         yield Wait(is_ready=lambda: len(process.threads) == 1, is_interruptible=False)
-    return _exit_now(thread)
+    return _exit_now(machine, thread)
 
 
 @handles("exit_group")
-def _exit_now(thread: Thread) -> CallAction:
+def _exit_now(_machine: Machine, thread: Thread) -> CallAction:
     thread.resume()  # it raises ThreadEndedError
     return DONE
 
 
 @handles("getrusage")
-def _getrusage(thread: Thread, _who: Int, usage: int) -> HandlerResult:
+def _getrusage(_machine: Machine, thread: Thread, _who: Int, usage: int) -> HandlerResult:
     Rusage().write(thread, usage)
     return 0
 
 
 @handles("getpid")
-def _getpid(thread: Thread) -> HandlerResult:
+def _getpid(_machine: Machine, thread: Thread) -> HandlerResult:
     return thread.process.id
 
 
 @handles("gettid")
-def _gettid(thread: Thread) -> HandlerResult:
-    return thread.machine.processes.virtual_id(thread.tid)
+def _gettid(machine: Machine, thread: Thread) -> HandlerResult:
+    return machine.processes.virtual_id(thread.tid)
 
 
 @handles("set_tid_address")
-def _set_tid_address(thread: Thread, address: int) -> HandlerResult:
+def _set_tid_address(machine: Machine, thread: Thread, address: int) -> HandlerResult:
     thread.clear_tid_address = address
     thread.run()
-    return _gettid(thread)
+    return _gettid(machine, thread)
