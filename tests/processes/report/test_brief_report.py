@@ -55,7 +55,7 @@ def test_a_long_error_leaves_room_for_the_sections_of_a_cluster(failure):
     assert text.count("event 2") == 2
 
 
-def test_faults_are_listed_in_order_if_their_steps_do_not_fit(failure):
+def test_steps_are_printed_whole_even_if_they_do_not_fit(failure):
     pauses = [sim.fault.PeerPause(at_ns=second * S, peer="a", duration_ns=S // 2) for second in range(2, 10)]
     after_event = sim.fault.After(event="SwimTransition", delay_ns=S)
     triggered = sim.fault.Triggered(after=after_event, mutation=sim.fault.PeerKill(peer="c"))
@@ -63,9 +63,9 @@ def test_faults_are_listed_in_order_if_their_steps_do_not_fit(failure):
     run, _ = record_run(replace(scenario, assertions=(sim.EventCount(event_kind="Never", min=1),)), KINDS, "")
     failure = replace(failure, scenario=scenario, discovery=Discovery(machine="P"))
     text = brief_report(failure, Session(Options()), history_of(run, KINDS), has_page=True)
-    assert height(text.splitlines()) <= ROWS
-    listed = re.findall(r"(\d+)\.000 s  (\w: \w+), until", text)
-    assert listed == [("1", "c: down"), *((str(second), "a: paused") for second in range(2, 10))]
+    assert height(text.splitlines()) > ROWS
+    assert re.findall(r"^state\.inject\(sim\.fault\.(\w+)\(", text, re.MULTILINE) == ["Triggered", *["PeerPause"] * 8]
+    assert "what led to it:" in text
 
 
 def test_a_traceback_keeps_the_frames_of_the_user():
