@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
 from itertools import count
 from random import Random
-from typing import Any, Final, NamedTuple, Self
+from typing import Any, Final, NamedTuple, Protocol, Self
 
 import hypothesis
 from hypothesis.errors import DidNotReproduce, Unsatisfiable
@@ -35,9 +35,6 @@ from simharness.stateful.machine_example import Outcome
 from simharness.support.errors import ArgumentError
 from simharness.support.run_context.progress import at_checkpoints
 
-ExampleRunner = Callable[[Collection[str] | None], Outcome | None]
-"""Runs one example with the current draws. Its argument is `Setup.tried_kinds`."""
-
 _TURNS: Final = (2, 3, 5, 9, 17)
 """These examples take the fault kinds that have had no effect yet, so that even a short search tries each kind.
 
@@ -46,6 +43,13 @@ Some kinds never have an effect, so the gaps grow.
 _MIN_REJECTED: Final = 500
 _REJECTED_PER_EXAMPLE: Final = 100
 """A search gives up after `_MIN_REJECTED` rejections, plus this many for each judged example, much as Hypothesis does."""
+
+
+class ExampleRunner(Protocol):
+    """Runs one example with the current draws."""
+
+    def __call__(self, tried_kinds: Collection[str] | None, *, stops_at_failure: bool) -> Outcome | None:
+        """The arguments are those of `Setup`. Return None if a step's `assume` rejects the example."""
 
 
 class _Inputs(NamedTuple):
@@ -57,13 +61,13 @@ class _Inputs(NamedTuple):
     def encode(self, choices: Choices) -> bytes:
         """Return a word from which `decode` repeats the example that has made these choices."""
         kinds = False if self.tried_kinds is None else " ".join(self.tried_kinds)
-        return b64encode(zlib.compress(b64decode(encode_choices((kinds, *choices)))))
+        return b64encode(zlib.compress(encode_choices((kinds, *choices)).encode()))
 
     @classmethod
     def decode(cls, word: bytes) -> Self | None:
         """Return None if the word is damaged, or of another format."""
         try:
-            kinds, *choices = decode_choices(b64encode(zlib.decompress(b64decode(word))).decode()) or ()
+            kinds, *choices = decode_choices(zlib.decompress(b64decode(word)).decode()) or ()
         except (ValueError, zlib.error):
             return None
         return cls(tuple(choices), kinds.split() if isinstance(kinds, str) else None)
@@ -73,8 +77,7 @@ class _Inputs(NamedTuple):
 class SearchableProperty(Searchable):
     """A property, ready for a search or a sweep."""
 
-    runner: Callable[[SearchSettings, bool], ExampleRunner]
-    """Builds the function that runs an example. The flag is `Setup.stops_at_failure`."""
+    runner: Callable[[SearchSettings], ExampleRunner]
 
     def loop(self, judge: Judge, chosen: SearchSettings, budget: Budget) -> Failure | None:
         """Run and judge examples until the budget is spent or a failure ends the search."""
@@ -92,7 +95,7 @@ class _Loop:
         self._seed = chosen.seed
         self._settings = chosen.hypothesis
         self._result = judge.session.stats(test.name)
-        self._run_example = test.runner(chosen, True)  # noqa: FBT003  # see `runner`
+        self._run_example = test.runner(chosen)
         self._database_key = test.name.encode()
         self._tried_kinds: dict[str, None] = {}
         """An ordered set of the fault kinds that have had an effect."""
@@ -173,7 +176,7 @@ class _Loop:
         self._budget.begin_example()
         try:
             with draws.running(self._settings):
-                outcome = self._run_example(inputs.tried_kinds)
+                outcome = self._run_example(inputs.tried_kinds, stops_at_failure=True)
         except REJECTED:
             return None
         except BaseException as error:

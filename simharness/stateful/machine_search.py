@@ -72,14 +72,14 @@ def searchable_machine(machine: Any, given: settings | None = None) -> Searchabl
     # Register the class now: a known failure may refer to a machine that cannot be imported.
     reference_to(machine)
 
-    def runner(search_settings: SearchSettings, stops_at_failure: bool) -> ExampleRunner:  # noqa: FBT001  # a callback
+    def runner(search_settings: SearchSettings) -> ExampleRunner:
         hypothesis_settings = search_settings.hypothesis
         if machine._is_scripted:  # noqa: SLF001  # see the module docstring
             # One step starts the run, and the others only advance time.
             hypothesis_settings = settings(hypothesis_settings, stateful_step_count=1 + MIN_STEPS)
         run_rules = _hypothesis.rule_loop(hypothesis_settings)
 
-        def run_example(tried_kinds: Collection[str] | None) -> Outcome | None:
+        def run_example(tried_kinds: Collection[str] | None, *, stops_at_failure: bool) -> Outcome | None:
             __tracebackhide__ = True
             example = machine()._new_example(tried_kinds, stops_at_failure=stops_at_failure)  # noqa: SLF001  # as above
             return cast("MachineExample", example).run(run_rules)

@@ -92,12 +92,12 @@ class SeededExamples:
 
 def _example_strategy(test: SearchableProperty) -> st.SearchStrategy[DrawnExample]:
     """Return the examples of a test, without a verdict. Each one runs while it is drawn."""
-    run_example = test.runner(choose_settings(test.settings, session_options.current().options), False)  # noqa: FBT003
+    run_example = test.runner(choose_settings(test.settings, session_options.current().options))
 
     @st.composite
     def examples(draw: st.DrawFn) -> DrawnExample:
         draw(st.data())  # the example draws from it
-        outcome = run_example(None)
+        outcome = run_example(None, stops_at_failure=False)
         if outcome is None:
             reject()
         example = outcome.example

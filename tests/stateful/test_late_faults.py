@@ -1,4 +1,4 @@
-"""`sim.faults(from_ms=...)` keeps every fault injector and the shrinker away from the start of a run."""
+"""`sim.faults(from_ms=...)` keeps the fault rules, the nemesis and the shrinker away from the start of a run."""
 
 import pytest
 from hypothesis.stateful import rule
