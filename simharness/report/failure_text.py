@@ -17,7 +17,7 @@ from typing import Final
 from simharness.report.printed_steps import printed_steps
 from simharness.report.replay_commands import best_replay_line, look_lines, replay_lines
 from simharness.report.story.failure_history import History, HistoryRow, history_lines
-from simharness.report.story.record_text import describe_event
+from simharness.report.story.record_text import describe_event, is_mutation
 from simharness.search.failure_paths import REPORT, folder, scenario_path
 from simharness.search.failures import Failure, with_replayed_steps
 from simharness.search.session_options import Session, current
@@ -132,6 +132,8 @@ def brief_ending(failure: Failure, session: Session, *, has_page: bool) -> list[
         lines.append(_CAN_SHRINK_MORE.format(shlex.quote(scenario_path(failure, session))))
     lines += _warning_lines(failure)
     lines.append(f"replay:   {best_replay_line(failure, session)}")
+    if discovery.blob:
+        lines.append(f"replay:   {discovery.blob}")
     lines += [f"look at:  {line}" for line in look_lines(failure, session, has_page=has_page)]
     lines.append(f"details:  {folder(failure, session)}/{REPORT}, or pytest -v")
     return lines
@@ -171,8 +173,7 @@ def evidence_lines(failure: Failure, rows: Sequence[HistoryRow] = ()) -> list[st
     lines = [f"claim: {failure.claim}"] if failure.claim else []
     if failure.replayed is not None and failure.replayed.error is not None:
         lines += _error_lines(failure.replayed.error.error)
-    shown = {(row.at_ns, row.text) for row in rows}
-    lines += _event_lines([event for event in failure.cited if (event.at_ns, describe_event(event)) not in shown])
+    lines += _event_lines([event for event in failure.cited if not any(_shows(row, event) for row in rows)])
     lines += [line for line in failure.evidence if all(line != row.text for row in rows)]
     return [f"  {line}" for line in lines]
 
@@ -185,6 +186,12 @@ def _error_lines(error: BaseException) -> list[str]:
     if frame is not None:
         lines.insert(0, f"{file_and_line(error)}: {frame.line}")
     return lines
+
+
+def _shows(row: HistoryRow, event: Event) -> bool:
+    if row.at_ns != event.at_ns:
+        return False
+    return row.text == describe_event(event) or (is_mutation(event) and row.style == "fault")
 
 
 def _event_lines(events: Sequence[Event]) -> list[str]:

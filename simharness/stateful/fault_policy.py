@@ -50,11 +50,19 @@ class FaultPolicy:
         allowed: The property's faults.
         base: The scenario that the example has drawn.
         tried: If this example is to try all other kinds, the kinds that have had an effect so far.
-        own_rules: The kinds whose rules the user has replaced. Those rules take no proposals.
+        own_rules: The kinds whose rules the user has replaced. Only those rules inject them.
+        has_after_event: Whether the property has the rule `after_event`.
     """
 
     def __init__(
-        self, draws: Draws, allowed: Faults, base: Scenario, tried: Collection[str] | None, own_rules: Collection[str]
+        self,
+        draws: Draws,
+        allowed: Faults,
+        base: Scenario,
+        tried: Collection[str] | None,
+        own_rules: Collection[str],
+        *,
+        has_after_event: bool,
     ) -> None:
         self._allowed = allowed
         self._own_rules = own_rules
@@ -72,7 +80,7 @@ class FaultPolicy:
         if not self.has_plan:
             due_with_ends = tuple([kind for kind in allowed.kinds if kind in self._due_kinds or kind in ENDS])
             self.kinds = due_with_ends if self._due_kinds else draws(allowed.subsets())
-            self._only_after_events = allowed.has_triggers and draws(st.booleans())
+            self._only_after_events = has_after_event and draws(st.booleans())
         self._spacing_divisor = draws(_SPACING_DIVISORS)
         # The latest instant with a fault, and the number of faults at that instant.
         self._latest_ns = 0
@@ -85,16 +93,15 @@ class FaultPolicy:
         """Draw the plan, and hand it to a nemesis. No fault begins at `last_ns` or later."""
         self._run = stepper.run
         self._last_ns = last_ns
-        state = self._run.fault_state
         work_ns = max(0, last_ns - self._allowed.from_ns)
-        self._only_after_events &= any(fault_class(kind).can_follow_event(state) for kind in self.kinds)
+        self._only_after_events &= bool(self._kinds_that_follow_events())
         self._spacing_ns = work_ns // self._spacing_divisor
         self._next_allowed_ns = 0 if self._only_after_events else self._spacing_ns
 
         window = Window(
             allowed=replace(self._allowed, kinds=tuple([kind for kind in self.kinds if kind not in self._own_rules])),
             allowed_ends=self._allowed.kinds,
-            state=state,
+            state=self._run.fault_state,
             start_ns=self._allowed.from_ns,
             work_ns=work_ns,
             last_ns=last_ns,
@@ -123,7 +130,11 @@ class FaultPolicy:
             return []
         if not (named_events or self._run.event_counts):
             return []
-        return [kind for kind in self.kinds if fault_class(kind).can_follow_event(self._run.fault_state)]
+        return self._kinds_that_follow_events()
+
+    def _kinds_that_follow_events(self) -> list[str]:
+        kinds = [kind for kind in self.kinds if kind not in self._own_rules]
+        return [kind for kind in kinds if fault_class(kind).can_follow_event(self._run.fault_state)]
 
     def allows(self, kind: str) -> bool:
         """Tell whether a drawn fault of this kind may come now."""

@@ -189,7 +189,9 @@ class SimulationMachine(RuleBasedStateMachine):
             [kind for kind in cls._fault_rule_names if getattr(cls, kind) not in (None, fault_rule(kind))]
         )
         if cls.after_event in (None, _AFTER_EVENT):
-            has_triggers = cls.faults.has_triggers and bool(cls.faults.kinds)
+            # `may` cannot decline a fault once it waits for its event, so a user's `may` needs named events.
+            is_wanted = bool(cls.faults.events) or cls.may is SimulationMachine.may
+            has_triggers = cls.faults.has_triggers and bool(cls.faults.kinds) and is_wanted
             cls.after_event = _AFTER_EVENT if has_triggers else None  # type: ignore[method-assign, assignment]  # None removes a rule
 
     def __init__(self) -> None:
@@ -331,6 +333,8 @@ class SimulationMachine(RuleBasedStateMachine):
 
     def may(self, fault_class: type[Mutation]) -> bool:
         """Return whether this example uses a fault kind and such a fault makes sense now. Override it to limit the faults.
+
+        It is asked when a fault begins. For a fault that follows an event of `sim.after_events`, it is asked before that event.
 
         Example:
             >>> class CalmStart(Store):
@@ -531,6 +535,7 @@ class SimulationMachine(RuleBasedStateMachine):
             factory=cls,
             claims=self._own_claims(),
             own_fault_rules=cls._own_fault_rules,
+            has_after_event=cls.after_event is not None,
             has_own_may=cls.may is not SimulationMachine.may,
             tried_kinds=tried_kinds,
             stops_at_failure=stops_at_failure,

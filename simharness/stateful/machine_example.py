@@ -78,6 +78,8 @@ class Setup(NamedTuple):
     """The names of the user's functions that can fail."""
     own_fault_rules: Collection[str]
     """The kinds whose built-in rule the property overrides."""
+    has_after_event: bool
+    """Whether the property has that rule."""
     has_own_may: bool
     """Whether the property overrides `SimulationMachine.may`."""
     tried_kinds: Collection[str] | None
@@ -142,7 +144,9 @@ class MachineExample:
         allowed = machine.faults
         if allowed.is_default:
             allowed = suited_to(allowed, FaultState(self.base, kinds_of(self.base, setup.kinds), allowed.peers))
-        self.policy = FaultPolicy(draws, allowed, self.base, setup.tried_kinds, setup.own_fault_rules)
+        self.policy = FaultPolicy(
+            draws, allowed, self.base, setup.tried_kinds, setup.own_fault_rules, has_after_event=setup.has_after_event
+        )
         self._runs_twice = draws(RUNS_TWICE)
         self._steps.draw_rules(draws)
         max_ms = machine.max_duration_ms

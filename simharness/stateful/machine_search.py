@@ -24,7 +24,7 @@ from unittest import TestCase
 from hypothesis import settings
 
 from simharness.report.failure_text import fail_test_with
-from simharness.search.draws._hypothesis import EXAMPLES, REPRODUCE_FAILURE, SEED
+from simharness.search.draws._hypothesis import EXAMPLES, REPRODUCE_FAILURE, SEED, show_statistics
 from simharness.search.runner import search
 from simharness.search.settings import OwnSettings, SearchSettings, SettingError, changed_settings, sizes_of
 from simharness.simulator.engine.execution import Limits
@@ -56,7 +56,10 @@ def _search_machine(machine: Any, given: settings | None) -> None:
     functions = [member for member in members if isinstance(member, FunctionType)]
     if any(hasattr(item, EXAMPLES) for item in (machine, *functions)):
         raise SettingError(f"{machine.name}: {_NO_EXAMPLES}")
-    fail_test_with(search(searchable_machine(machine, given)))
+    failure = search(searchable_machine(machine, given))
+    if failure is not None and failure.discovery.known_from:
+        show_statistics([], 1, "a known failure still fails, so no example was drawn")
+    fail_test_with(failure)
 
 
 def searchable_machine(machine: Any, given: settings | None = None) -> SearchableProperty:

@@ -22,8 +22,8 @@ _NEEDS_NO_FAULT: Final = "election_timer_not_reset"
 
 
 class _AlwaysWithPlan(FaultPolicy):
-    def __init__(self, *arguments: Any) -> None:
-        super().__init__(*arguments)
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
         self.has_plan = True
         self.kinds = self._allowed.kinds
 

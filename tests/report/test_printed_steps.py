@@ -96,3 +96,26 @@ def test_a_cited_event_appears_once_and_in_words(tmp_path, verbosity):
     ).stdout
     assert len(re.findall(r"^ +[\d.]+ s +\w+: +Gap ", output, re.MULTILINE)) == 1
     assert '"kind"' not in output
+
+
+NO_RESTART = """
+from hypothesis import settings
+
+import simharness as sim
+
+
+@settings(print_blob=True)
+class NoRestart(sim.SimulationMachine):
+    scenarios = sim.meshes("swim", peers=2)
+    faults = sim.faults(sim.fault.Restart, events=None)
+    assertions = (sim.EventCount(event_kind="Mutation", max=0),)
+    max_duration_ms = 1_000
+"""
+
+
+def test_a_cited_fault_the_blob_and_the_statistics_of_a_known_failure(tmp_path):
+    options = ("-q", "--sim-jobs=1", "--hypothesis-seed=0", "--hypothesis-show-statistics")
+    output = run_pytest(project(tmp_path, test_restart=NO_RESTART), *options).stdout
+    assert re.findall(r"^ +[\d.]+ s +\w+: +(down|restart|peer_kill|Mutation)", output, re.MULTILINE) == ["down"]
+    assert "replay:   @reproduce_failure(" in output
+    assert "Stopped because a known failure still fails" in run_pytest(tmp_path, *options).stdout

@@ -105,6 +105,25 @@ def test_the_users_may_limits_the_nemesis(injected):
     assert {(fault.kind, fault.at_ns >= 500 * MS) for fault in accepted} == {("peer_pause", True)}
 
 
+def triggered_kinds(machine):
+    examples = SeededExamples(machine.name, machine)
+    return {entry.mutation.kind for seed in range(6) for entry in examples.example(seed).scenario.triggered}
+
+
+@pytest.mark.slow
+def test_no_fault_escapes_a_limit_by_waiting_for_an_event():
+    class Unlimited(WithPlans):
+        faults = sim.faults(sim.fault.Restart, sim.fault.PeerPause)
+
+    class WithMay(Unlimited):
+        def may(self, fault_class):
+            return super().may(fault_class)
+
+    assert triggered_kinds(Unlimited) == {"restart", "peer_pause"}
+    assert triggered_kinds(WithMay) == set()
+    assert "restart" not in triggered_kinds(type("OwnRestarts", (Unlimited,), {"restart": rule()(lambda _: None)}))
+
+
 def test_a_replaced_rule_takes_no_proposals(injected):
     class OwnRestarts(WithPlans):
         @rule()

@@ -55,8 +55,16 @@ def is_command(event: Event) -> bool:
     return event.kind == OPERATION and str(event.event.get("id")).startswith(COMMAND_ID)
 
 
+def is_mutation(event: Event) -> bool:
+    """Tell whether an event is the engine's record of a fault or a repair."""
+    return event.kind == "Mutation" and event.host is None
+
+
 def describe_event(event: Event) -> str:
-    """Return a command, an answer, the text of an event, or else its kind and fields."""
+    """Return a command, an answer, a fault, the text of an event, or else its kind and fields."""
+    if is_mutation(event):
+        mutation = event.event["mutation"]
+        return f"{mutation['kind']} {details({name: value for name, value in mutation.items() if name != 'at_ns'})}".rstrip()
     if is_command(event):
         fields = event.event
         if fields.get("type") == "invoke":

@@ -34,6 +34,7 @@ from simharness.report.story.record_text import (
     describe_event,
     ends_of,
     is_command,
+    is_mutation,
     request_count,
     tag_of,
 )
@@ -206,7 +207,9 @@ class Story:
             if influence.record not in cited and not _is_fault_effect(influence.record):
                 ranks.setdefault(self.influence_row(influence, failed_ns), rank)
         rows.update(row._replace(rank=rank) for row, rank in ranks.items())
-        rows.update(_evidence_row(event, failure) for event in cited)
+        fault_times = {fault.start_ns for fault in self.listed_faults(failed_ns)}  # these have their own rows
+        evidence = [event for event in cited if not (is_mutation(event) and event.at_ns in fault_times)]
+        rows.update(_evidence_row(event, failure) for event in evidence)
         rows.update(_last_packet_rows(timeline, cited))
         rows.update(_lost_rows(timeline, failure, failed_ns))
         return rows
