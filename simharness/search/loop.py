@@ -19,6 +19,7 @@ from simharness.search.distinct_failures import DistinctFailures, goes_on_after
 from simharness.search.failures import Discovery, Failure
 from simharness.search.faults.allowed import Faults
 from simharness.search.judge import Judge
+from simharness.search.judge_run import Example
 from simharness.search.options import DEFAULT_MAX_EXAMPLES, Options, Resumed
 from simharness.search.result import SearchResult
 from simharness.search.session_options import Session
@@ -208,6 +209,11 @@ class Searchable(ABC):
     def replay_example(self, example: str, options: Options) -> None:
         """Run a saved `SearchResult.failing_example`, and raise if it still fails. `options` are those that found it."""
         del example, options
+
+    def swept_example(self, seed: int) -> Example | None:
+        """Run the example that a sweep has for a seed. None if no sweep draws the examples of this test."""
+        del seed
+        return None
 
     @abstractmethod
     def loop(self, judge: Judge, chosen: SearchSettings, budget: Budget) -> Failure | None:

@@ -9,27 +9,32 @@ import zlib
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, replace
+from functools import cached_property
 from itertools import count
 from random import Random
 from typing import Any, Final, NamedTuple, Protocol, Self
 
 import hypothesis
+from hypothesis import strategies as st
 from hypothesis.errors import DidNotReproduce, Unsatisfiable
 from msgspec import structs
 
+from simharness.search import session_options
 from simharness.search.draws._hypothesis import (
     REJECTED,
     SIMPLEST,
     ExampleDraws,
     decode_choices,
     encode_choices,
+    sampler,
     show_statistics,
 )
 from simharness.search.example.step import is_skip
 from simharness.search.failures import Failure
 from simharness.search.judge import Judge
+from simharness.search.judge_run import Example
 from simharness.search.loop import Budget, Searchable, ends_search
-from simharness.search.settings import SearchSettings, SettingError
+from simharness.search.settings import SearchSettings, SettingError, choose_settings
 from simharness.search.shrink.origin import Choices
 from simharness.stateful.machine_example import Outcome
 from simharness.support.errors import ArgumentError
@@ -43,6 +48,8 @@ Some kinds never have an effect, so the gaps grow.
 _MIN_REJECTED: Final = 500
 _REJECTED_PER_EXAMPLE: Final = 100
 """A search gives up after `_MIN_REJECTED` rejections, plus this many for each judged example, much as Hypothesis does."""
+_MAX_ATTEMPTS: Final = 100
+"""A sweep gives up on a seed after this many rejections."""
 
 
 class ExampleRunner(Protocol):
@@ -78,11 +85,43 @@ class SearchableProperty(Searchable):
     """A property, ready for a search or a sweep."""
 
     runner: Callable[[SearchSettings], ExampleRunner]
+    database_key: bytes
 
     def loop(self, judge: Judge, chosen: SearchSettings, budget: Budget) -> Failure | None:
         """Run and judge examples until the budget is spent or a failure ends the search."""
         __tracebackhide__ = True
         return _Loop(self, judge, chosen, budget).run()
+
+    def outcomes(self) -> st.SearchStrategy[Outcome]:
+        """Return the examples, without a verdict. Each one runs to its end while it is drawn."""
+        run_example = self.runner(choose_settings(self.settings, session_options.current().options))
+
+        @st.composite
+        def outcomes(draw: st.DrawFn) -> Outcome:
+            draw(st.data())  # the example draws from it
+            return run_example(None, stops_at_failure=False) or hypothesis.reject()
+
+        return outcomes()
+
+    @cached_property
+    def _sample(self) -> Callable[[str], list[Outcome]]:
+        return sampler(self.outcomes())
+
+    def swept_outcome(self, seed: int) -> Outcome:
+        """Run the example that a sweep has for a seed.
+
+        Raises:
+            ArgumentError: If the strategies of the property reject everything.
+        """
+        for attempt in range(_MAX_ATTEMPTS):
+            if accepted := self._sample(f"{seed} {attempt}"):
+                return accepted[0]
+        rule = f"gave no example in {_MAX_ATTEMPTS} attempts; a filter or `assume` rejects all"
+        raise ArgumentError(f"{self.name}.scenarios", rule)
+
+    def swept_example(self, seed: int) -> Example:
+        """Return the run of `swept_outcome`."""
+        return self.swept_outcome(seed).example
 
 
 class _Loop:
@@ -96,7 +135,7 @@ class _Loop:
         self._settings = chosen.hypothesis
         self._result = judge.session.stats(test.name)
         self._run_example = test.runner(chosen)
-        self._database_key = test.name.encode()
+        self._database_key = test.database_key
         self._tried_kinds: dict[str, None] = {}
         """An ordered set of the fault kinds that have had an effect."""
         self._statistics: list[dict[str, Any]] = []

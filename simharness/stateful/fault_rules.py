@@ -82,7 +82,8 @@ def fault_rule(kind: str) -> Any:
     arguments: dict[str, Any] = {"fault": from_machine(faults)}
     if issubclass(fault_class(kind), LastingFault):
         arguments["lasts_ms"] = from_machine(lengths_ms)
-    return precondition(is_possible)(rule(**arguments)(inject))
+    as_rule: Callable[[Any], Any] = rule(**arguments)
+    return precondition(is_possible)(as_rule(inject))
 
 
 class Events(Protocol):

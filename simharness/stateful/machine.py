@@ -60,7 +60,7 @@ from simharness.stateful.time_stepper import TimeStepper
 from simharness.stateful.validate_property import first_error
 from simharness.support.canonical_json import unwritable
 from simharness.support.errors import ArgumentError
-from simharness.support.safe_repr import shown
+from simharness.support.safe_repr import describe_exception, shown
 from simharness.support.units import NS_PER_MS
 
 
@@ -344,6 +344,8 @@ class SimulationMachine(RuleBasedStateMachine):
             ...         return self.now_ns >= 2 * S and super().may(fault_class)
         """
         kind = fault_class.kind
+        if self._example is None and self._proposal is not None:
+            return True  # a search has drawn it, and only a user's `may` can object to it in a replay
         if self._example is None:
             # Only a search draws a subset of the faults and a rate limit.
             is_allowed = kind in self.faults.kinds
@@ -499,12 +501,27 @@ class SimulationMachine(RuleBasedStateMachine):
             return False  # a user's `may` can rely on the `@initialize` rules
         self._proposal = fault
         try:
-            is_allowed = self.may(type(fault))
+            is_allowed = self._ask_may(type(fault))
             if is_allowed:
                 getattr(self, fault.kind)(fault=fault)
         finally:
             self._proposal = None
         return is_allowed
+
+    def _allows_replayed(self, fault: Mutation) -> bool:
+        """Return whether a user's `may` agrees to a fault that a replayed scenario has at this instant."""
+        self._proposal = fault
+        try:
+            return not self._steps.is_initializing and self._ask_may(type(fault))
+        finally:
+            self._proposal = None
+
+    def _ask_may(self, fault_class: type[Mutation]) -> bool:
+        """Call `may`, perhaps while a user's rule waits. Its error is no failure of that rule."""
+        try:
+            return self.may(fault_class)
+        except Exception as error:
+            raise ArgumentError(f"{self.name}.may", f"raised {describe_exception(error)}") from error
 
     @invariant(check_during_init=True)
     def assertions_hold(self) -> None:

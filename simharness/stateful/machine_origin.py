@@ -27,9 +27,7 @@ from simharness.search.example.step import CHECK, TEARDOWN, Replayed, Step, with
 from simharness.search.shrink import passes
 from simharness.search.shrink.origin import Candidate, Choices, Provenance, fingerprint
 from simharness.simulator.scenario.assertions import Assertion
-from simharness.simulator.scenario.mutations import (
-    kind_of,
-)
+from simharness.simulator.scenario.mutations import Mutation, kind_of
 from simharness.simulator.scenario.scenario import Scenario, faults_of
 from simharness.simulator.scenario_files.emit import emit
 from simharness.stateful.steps.replay import replay
@@ -80,13 +78,20 @@ class MachineOrigin(DrawnOrigin):
 
     def completed(self, scenario: Scenario, draws: Draws | None = None) -> Iterator[Candidate]:
         """Replay the steps in `scenario` and yield the result, or nothing if they are not valid there."""
-        if not (self.steps or self.injected):
+        rule_faults = self._rule_faults(scenario)
+        # Other steps give a property's own `may` another state, so it must agree to each fault again.
+        guarded = [
+            fault
+            for fault in rule_faults
+            if self.keeps_times and isinstance(fault, Mutation) and not fault.is_end(scenario)
+        ]
+        if not (self.steps or self.injected or guarded):
             yield Candidate(scenario, replace(self, replayed=None, dispatches=0))
             return
         # Keep only the base and the built-in rules' faults. The replay adds the rest again.
-        without_step_mutations = self._on_base(scenario, self.base, self._rule_faults(scenario))
+        without_step_mutations = self._on_base(scenario, self.base, rule_faults)
         try:
-            result = replay(self.factory, without_step_mutations, self.steps, draws)
+            result = replay(self.factory, without_step_mutations, self.steps, draws, guarded)
         except RefusedError:  # a rule names a peer that is gone, for example
             return
         if not result.is_valid or any(map(self._runs_into_quiet_phase, result.steps)):

@@ -95,6 +95,7 @@ def searchable_machine(machine: Any, given: settings | None = None) -> Searchabl
         settings=_own_settings(machine, given),
         limits=limits_of(machine),
         runner=runner,
+        database_key=f"{machine.__module__}.{machine.__qualname__} {machine.name}".encode(),
         faults=machine.faults,
         requires=None if machine.requires is None else tuple(machine.requires),
         class_name=machine.__name__,

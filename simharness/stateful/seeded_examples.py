@@ -10,19 +10,14 @@ from contextlib import contextmanager
 from types import FunctionType, MappingProxyType
 from typing import Any, Final, NamedTuple
 
-from hypothesis import reject
 from hypothesis import strategies as st
 
-from simharness.search import session_options
 from simharness.search.coverage.goals import Goal
-from simharness.search.draws._hypothesis import sampler
 from simharness.search.judge_run import Example
-from simharness.search.settings import choose_settings
 from simharness.search.shrink.origin import Origin
 from simharness.simulator.engine.execution import DEFAULT_LIMITS, Limits
 from simharness.simulator.plugins import registry
 from simharness.simulator.scenario.scenario import Scenario
-from simharness.stateful.example_loop import SearchableProperty
 from simharness.stateful.machine import SimulationMachine
 from simharness.stateful.machine_search import searchable_machine
 from simharness.support.code_reference import load_reference, reference_of
@@ -33,10 +28,6 @@ from simharness.support.safe_repr import describe_exception
 
 SEPARATOR: Final = "::"
 """Separates file and class in the id of a test."""
-
-
-_MAX_ATTEMPTS: Final = 100
-"""Give up on a seed after a filter or `assume` has rejected this many examples."""
 
 
 class DrawnExample(NamedTuple):
@@ -72,7 +63,6 @@ class SeededExamples:
     def __init__(self, name: str, machine: type[SimulationMachine]) -> None:
         self.name = name
         self.test = searchable_machine(machine)
-        self._sample = sampler(_example_strategy(self.test))
 
     def example(self, seed: int) -> DrawnExample:
         """Run an example and return it, with the faults that the rules of the property have injected.
@@ -80,30 +70,9 @@ class SeededExamples:
         Raises:
             InputError: If the strategies of the property reject everything, or one of them raises an error.
         """
-        for attempt in range(_MAX_ATTEMPTS):
-            with code_of_user(self.name, seed):
-                accepted = self._sample(f"{seed} {attempt}")
-                if accepted:
-                    return accepted[0]
-        raise ArgumentError(
-            f"{self.name}.scenarios", f"gave no example in {_MAX_ATTEMPTS} attempts; a filter or `assume` rejects all"
-        )
-
-
-def _example_strategy(test: SearchableProperty) -> st.SearchStrategy[DrawnExample]:
-    """Return the examples of a test, without a verdict. Each one runs while it is drawn."""
-    run_example = test.runner(choose_settings(test.settings, session_options.current().options))
-
-    @st.composite
-    def examples(draw: st.DrawFn) -> DrawnExample:
-        draw(st.data())  # the example draws from it
-        outcome = run_example(None, stops_at_failure=False)
-        if outcome is None:
-            reject()
-        example = outcome.example
-        return DrawnExample(example.run.scenario, example.limits, ran=example, origin=outcome.origin)
-
-    return examples()
+        with code_of_user(self.name, seed):
+            example, origin, _ = self.test.swept_outcome(seed)
+        return DrawnExample(example.run.scenario, example.limits, ran=example, origin=origin)
 
 
 def property_named(name: str) -> type[SimulationMachine]:
@@ -152,4 +121,4 @@ def scenarios(machine: type[SimulationMachine]) -> st.SearchStrategy[Scenario]:
         ... def test_a_run_is_deterministic(scenario):
         ...     assert sim.simulate(scenario).digest == sim.simulate(scenario).digest
     """
-    return _example_strategy(searchable_machine(machine)).map(lambda example: example.scenario)
+    return searchable_machine(machine).outcomes().map(lambda outcome: outcome.example.run.scenario)

@@ -39,7 +39,7 @@ class TimeStepper:
 
     def __init__(self, run: Simulation, offer_to_rule: Callable[[Mutation], bool]) -> None:
         self.run = run
-        self._offer_to_rule = offer_to_rule
+        self.offer_to_rule = offer_to_rule
         self.allowed_ends: tuple[str, ...] | None = None
         """The kinds that may end a fault of a built-in rule; None for all. Without `heal`, a partition stays."""
         self.injected_by_steps: list[Mutation] = []
@@ -47,7 +47,7 @@ class TimeStepper:
         self._agenda: list[_Entry] = []
         """Sorted by time."""
         self._accepted: list[Mutation] = []
-        """The proposed faults that a rule has injected. Only their repairs are needed."""
+        """The proposed faults that a rule has injected, and that await their repairs. No other repair is needed."""
 
     def inject(self, mutation: Mutation, lasts_ms: int = 0, *, by_step: bool) -> None:
         """Add a mutation dated now or later. Unless `lasts_ms` is 0, it ends after that time."""
@@ -80,19 +80,29 @@ class TimeStepper:
 
     def _take_due_entries(self) -> None:
         run = self.run
-        while self._agenda and self._agenda[0].at_ns <= run.now_ns:
+        if self._is_entry_due:  # only once, because a fault can have several repairs at one instant
+            self._accepted = list(filter(self._is_in_force, self._accepted))
+        while self._is_entry_due:
             at_ns, mutation, is_proposal = self._agenda.pop(0)
             if not is_proposal:
                 self._end_fault(mutation, at_ns)
             elif mutation.is_end(run.base):
                 if any(ends(mutation, fault, run.base) for fault in self._accepted):
                     run.inject(mutation)
-            elif self._offer_to_rule(mutation):
+            elif self.offer_to_rule(mutation):
                 self._accepted.append(mutation)
 
+    @property
+    def _is_entry_due(self) -> bool:
+        return bool(self._agenda) and self._agenda[0].at_ns <= self.run.now_ns
+
+    def _is_in_force(self, fault: Mutation) -> bool:
+        """Whether no rule has ended this very fault. An equal one may belong to another rule."""
+        return any(fault is other for other in self.run.fault_state.in_force)
+
     def _end_fault(self, fault: Mutation, at_ns: int) -> None:
-        if fault not in self.run.fault_state.in_force:
-            return  # another rule has already ended it
+        if not self._is_in_force(fault):
+            return
         by_step = fault in self.injected_by_steps
         for repair in fault.end(at_ns, self.run.base):
             if by_step or self.allowed_ends is None or kind_of(repair) in self.allowed_ends:

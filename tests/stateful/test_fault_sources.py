@@ -2,6 +2,7 @@
 
 import importlib
 import sys
+from dataclasses import replace
 
 import pytest
 from hypothesis.stateful import initialize, rule
@@ -12,6 +13,7 @@ from simharness.simulator.scenario.faults.command import GiveCommand
 from simharness.simulator.scenario.scenario import faults_of
 from simharness.simulator.scenario.triggers import mutation_of
 from simharness.stateful.seeded_examples import SeededExamples
+from simharness.support.errors import ArgumentError
 from tests.stateful.running import REPO
 from tests.stateful.test_nemesis import MS, WithPlans
 
@@ -103,6 +105,44 @@ def test_the_users_may_limits_the_nemesis(injected):
 
     accepted = proposals(LatePauses, injected)
     assert {(fault.kind, fault.at_ns >= 500 * MS) for fault in accepted} == {("peer_pause", True)}
+
+
+class WaitsForRule(WithPlans):
+    faults = sim.faults(sim.fault.Restart, peers=["a"])
+    is_ready: bool = False
+
+    @rule()
+    def get_ready(self):
+        self.advance(100)
+        self.is_ready = True
+
+    def may(self, fault_class):
+        return self.is_ready and super().may(fault_class)
+
+
+def test_the_shrinker_keeps_the_step_that_allows_a_fault():
+    examples = SeededExamples("waits", WaitsForRule)
+    drawn = next(drawn for drawn in map(examples.example, range(20)) if drawn.scenario.mutations)
+    origin = drawn.origin()
+    assert len(list(origin.completed(drawn.scenario))) == 1
+    assert list(replace(origin, steps=()).completed(drawn.scenario)) == []
+
+
+def test_an_error_of_may_is_not_a_failure_of_the_waiting_rule():
+    class Raises(WithPlans):
+        is_busy: bool = False
+
+        @rule()
+        def wait(self):
+            self.is_busy = True
+            self.advance(900)
+            self.is_busy = False
+
+        def may(self, fault_class):
+            return not (self.is_busy and {}["oops"]) and super().may(fault_class)
+
+    with pytest.raises(ArgumentError, match=r"raises\.may.*KeyError: 'oops'"):
+        proposals(Raises, [])
 
 
 def triggered_kinds(machine):

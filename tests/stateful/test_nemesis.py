@@ -109,6 +109,23 @@ def test_a_declined_proposal_gets_no_repair():
     assert [type(fault) for fault in run.mutations] == [PeerPause]
 
 
+@pytest.mark.parametrize("kill_ms", [0, 300])
+def test_no_repair_of_an_earlier_fault_ends_that_of_a_user(kill_ms):
+    run, _ = start()
+    stepper = TimeStepper(run, lambda fault: not fault.at_ns and run.inject(fault) is None)
+    for at_ms in (0, 400):  # the second is declined
+        stepper.propose(PeerKill(at_ns=at_ms * MS, peer="a"))
+        stepper.propose(sim.fault.PeerResurrect(at_ns=(at_ms + 100) * MS, peer="a"))
+    stepper.inject(PeerKill(at_ns=0, peer="b"), lasts_ms=100, by_step=False)
+    stepper.advance(kill_ms * MS)
+    for peer in "ab":
+        if not kill_ms:
+            stepper.inject(sim.fault.PeerResurrect(at_ns=0, peer=peer), by_step=False)
+        stepper.inject(PeerKill(at_ns=kill_ms * MS, peer=peer), by_step=True)
+    stepper.advance(1_000 * MS)
+    assert sorted(fault.peer for fault in run.fault_state.in_force) == ["a", "b"]
+
+
 def test_an_accepted_proposal_gets_all_its_repairs():
     allowed = sim.faults(sim.fault.ClockOffset, sim.fault.ClockDrift, peers=[SERVER])
     _, *repairs = run_plan(incident(Cue.TIME, step(sim.fault.ClockOffset, Role.LEADER)), allowed=allowed).mutations

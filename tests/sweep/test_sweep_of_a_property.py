@@ -124,7 +124,7 @@ def write_with(simharness: Terminal, name: str, method: str, base: str = "Busy")
 
 @pytest.mark.slow
 def test_a_failure_of_a_sweep_is_known_to_pytest(simharness: Terminal) -> None:
-    """The shrunk run replaces the first. A sweep has no search for pytest to repeat, so a Pass forgets it."""
+    """The shrunk run replaces the first. It is forgotten only if the seed of the sweep passes too."""
     folder = project(simharness.directory)
     target = write_with(simharness, "test_swept", "@invariant()\n    def calm(self): assert not self.now_ns, 'late'")
     said = simharness("sweep", target, "--seed", "3", "--shrink")
@@ -134,9 +134,17 @@ def test_a_failure_of_a_sweep_is_known_to_pytest(simharness: Terminal) -> None:
     assert saved["scenario"] == next(folder.glob(".simharness/sweeps/*-shrunk.toml")).read_text()
     assert "1 Fail in 0 examples, plus 1 for known failures" in run_pytest(folder, target, "--sim-profile=fix").stdout
 
+    write_with(
+        simharness,
+        "test_swept",
+        "scenarios = meshes(peers=3)\n    @invariant()\n    def calm(self): assert not self.now_ns",
+    )
+    text = run_pytest(folder, target, "--sim-profile=fix").stdout
+    assert ("cannot run" in text, "1 Fail in 0 examples" in text, known.exists()) == (True, True, True), text
+
     write_with(simharness, "test_swept", "@invariant()\n    def calm(self): assert self.now_ns >= 0")
     text = run_pytest(folder, target, "--hypothesis-seed=1", "--sim-examples=5").stdout
-    assert ("1 Pass in 5 examples" in text, "repeats" in text, known.exists()) == (True, False, False), text
+    assert ("1 Pass in 5 examples" in text, "--seed 3" in text, known.exists()) == (True, True, False), text
 
 
 @pytest.mark.parametrize(("most", "code", "verdict"), [(9_999, 0, "Pass"), (3, 1, "Fail")])

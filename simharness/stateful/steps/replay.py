@@ -12,7 +12,7 @@ A replay can end in four ways:
 - All steps run, apart from impossible ones, which are skipped as deviations.
 - The user's code raises an exception, which becomes `Replayed.error`.
 - The engine aborts, or a saved value cannot be built. Both count as deviations.
-- A step skips the test or fails an `assume`. A search would discard such an example, so
+- A step skips the test or fails an `assume`, or `may` forbids a fault. A search would discard such an example, so
   `Replayed.is_valid` is False and the shrinker discards it too.
 """
 
@@ -25,6 +25,7 @@ from msgspec.structs import replace
 from simharness.search.draws._hypothesis import REJECTED, Draws, replayed_draws
 from simharness.search.example.saved_step import SavedStep
 from simharness.search.example.step import CHECK, TEARDOWN, Replayed, Step, StepError, is_skip, is_step_error
+from simharness.simulator.scenario.mutations import Mutation
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.stateful.steps.runner import StepRunner, tracking_checkers
 from simharness.stateful.steps.values import MissingValueError, StepValues
@@ -36,7 +37,11 @@ _ABORTED: Final = "the run of the steps is aborted: {}"
 
 
 def replay(
-    factory: Callable[[], Any], scenario: Scenario, steps: Sequence[Step | SavedStep], draws: Draws | None = None
+    factory: Callable[[], Any],
+    scenario: Scenario,
+    steps: Sequence[Step | SavedStep],
+    draws: Draws | None = None,
+    guarded: Sequence[Mutation] = (),
 ) -> Replayed:
     """Run steps on a new machine.
 
@@ -45,6 +50,7 @@ def replay(
         scenario: The peers and faults, without the mutations that the steps inject.
         steps: Each one runs at its time, or when the one before it ends.
         draws: The source of their arguments. None takes the choices or the saved values of each step, and collects notes.
+        guarded: The faults of `scenario` to which the machine's `may` must agree.
     """
     notes: list[str] = []
     with replayed_draws(notes) if draws is None else nullcontext(draws) as source, tracking_checkers():
@@ -54,18 +60,35 @@ def replay(
             stepper = machine._start(scenario, ())  # noqa: SLF001  # no API for users
         except EngineAbort as abort:
             return Replayed(replace(scenario, assertions=()), (), (), left_out=_ABORTED.format(abort))
-        return _Replay(machine._steps, stepper, source, notes).run(scenario, steps)  # noqa: SLF001  # as above
+        return _Replay(machine._steps, stepper, source, notes, guarded).run(scenario, steps)  # noqa: SLF001  # as above
 
 
 class _Replay:
     """One replay, on a machine whose run has begun. `notes` receives what the steps pass to `hypothesis.note`."""
 
-    def __init__(self, runner: StepRunner, stepper: TimeStepper, draws: Draws, notes: list[str]) -> None:
+    def __init__(
+        self, runner: StepRunner, stepper: TimeStepper, draws: Draws, notes: list[str], guarded: Sequence[Mutation]
+    ) -> None:
         self._runner = runner
         self._machine = runner.machine
         self._stepper = stepper
         self._values = StepValues(runner.machine, draws)
         self._notes = notes
+        self._unallowed = list(guarded)
+        """The guarded faults to which `may` has not agreed so far."""
+        stepper.offer_to_rule = self._ask_may
+        for fault in guarded:
+            stepper.propose(fault)
+
+    def _ask_may(self, _due: Mutation | None = None) -> bool:
+        """Ask about the faults of this instant. Return False, because the scenario already has them."""
+        machine = self._machine
+        self._unallowed = [
+            fault
+            for fault in self._unallowed
+            if fault.at_ns != machine.now_ns or not machine._allows_replayed(fault)  # noqa: SLF001  # no API for users
+        ]
+        return False
 
     def run(self, scenario: Scenario, steps: Sequence[Step | SavedStep]) -> Replayed:
         """Replay the steps until one fails, and close the run. Call this only once."""
@@ -103,7 +126,7 @@ class _Replay:
             injected=tuple([mutation for mutation in stepper.injected_by_steps if mutation in run.mutations]),
             error=error,
             left_out=deviations[0] if deviations else "",
-            is_valid=is_valid,
+            is_valid=is_valid and all(fault.at_ns >= run.now_ns for fault in self._unallowed),
             functions=tuple([item.function.__name__ for part in runner.parts for item in part]),
             dispatches=run.dispatches,
         )
@@ -148,6 +171,7 @@ class _Replay:
             taken = values.end(Step(at_ns, step.rule, end_ns=machine.now_ns, notes=tuple(self._notes)))
             runner.taken.append(taken)
             self._notes.clear()
+        self._ask_may()  # a search may have injected a fault between two steps of one instant
         return self._describe_deviations(step, taken, is_last=is_last)
 
     def _describe_deviations(self, step: Step | SavedStep, taken: Step, *, is_last: bool) -> list[str]:
