@@ -153,7 +153,7 @@ def test_ctrl_c_keeps_the_smallest_scenario() -> None:
     assert (before, last) == ("shrinking", "shrunk")
     assert len(kept.scenario.mutations) <= len(best.scenario.mutations)
     assert kept.scenario != observer.calls[0][1].scenario
-    assert (bool(kept.evidence), kept.discovery.can_shrink_more) == (True, True)
+    assert (bool(kept.cited), kept.discovery.can_shrink_more) == (True, True)
 
 
 def test_two_properties_of_one_test_have_two_folders() -> None:

@@ -1,5 +1,7 @@
 """Changes of files are sites, and a process can die at each."""
 
+import dataclasses
+
 import pytest
 from msgspec.structs import replace
 
@@ -173,5 +175,5 @@ def test_the_files_of_a_preset_are_listed_only_on_request(runtime: str) -> None:
     assert (sim.postgres().file_faults, sim.postgres(file_faults=True).file_faults) == (False, True)
     test = file_store.saves_by_rename.searchable()
     names = tuple(test.system.services)
-    findings = test.draw(PlannedExample("0", "0"))._replace(without_files=names)(KINDS).findings
+    findings = dataclasses.replace(test.draw(PlannedExample("0", "0")), without_files=names)(KINDS).findings
     assert ({point.visit.site.is_file for point in findings.points}, findings.unlisted_files) == ({False}, [*names])
