@@ -50,8 +50,8 @@ class FaultPolicy:
         allowed: The property's faults.
         base: The scenario that the example has drawn.
         tried: If this example is to try all other kinds, the kinds that have had an effect so far.
-        own_rules: The kinds whose rules the user has replaced. Only those rules inject them.
-        has_after_event: Whether the property has the rule `after_event`.
+        own_rules: The kinds whose rules the user has replaced. Those rules take no proposals.
+        triggered_kinds: The kinds that the rule `after_event` may inject.
     """
 
     def __init__(
@@ -61,11 +61,11 @@ class FaultPolicy:
         base: Scenario,
         tried: Collection[str] | None,
         own_rules: Collection[str],
-        *,
-        has_after_event: bool,
+        triggered_kinds: Collection[str],
     ) -> None:
         self._allowed = allowed
         self._own_rules = own_rules
+        self._triggered_kinds = triggered_kinds
         self.timing = next(iter(FAULT_TIMING.of_scenario(base)), FaultTiming)(base)
         fault_kinds = [kind for kind in allowed.kinds if kind not in ENDS and kind not in own_rules]
         self._due_kinds = () if tried is None else tuple([kind for kind in fault_kinds if kind not in tried])
@@ -80,7 +80,7 @@ class FaultPolicy:
         if not self.has_plan:
             due_with_ends = tuple([kind for kind in allowed.kinds if kind in self._due_kinds or kind in ENDS])
             self.kinds = due_with_ends if self._due_kinds else draws(allowed.subsets())
-            self._only_after_events = has_after_event and draws(st.booleans())
+            self._only_after_events = bool(triggered_kinds) and draws(st.booleans())
         self._spacing_divisor = draws(_SPACING_DIVISORS)
         # The latest instant with a fault, and the number of faults at that instant.
         self._latest_ns = 0
@@ -133,7 +133,7 @@ class FaultPolicy:
         return self._kinds_that_follow_events()
 
     def _kinds_that_follow_events(self) -> list[str]:
-        kinds = [kind for kind in self.kinds if kind not in self._own_rules]
+        kinds = [kind for kind in self.kinds if kind in self._triggered_kinds]
         return [kind for kind in kinds if fault_class(kind).can_follow_event(self._run.fault_state)]
 
     def allows(self, kind: str) -> bool:

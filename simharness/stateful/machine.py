@@ -552,13 +552,21 @@ class SimulationMachine(RuleBasedStateMachine):
             factory=cls,
             claims=self._own_claims(),
             own_fault_rules=cls._own_fault_rules,
-            has_after_event=cls.after_event is not None,
+            triggered_kinds=cls._triggered_kinds(),
             has_own_may=cls.may is not SimulationMachine.may,
             tried_kinds=tried_kinds,
             stops_at_failure=stops_at_failure,
         )
         self._example = MachineExample(self, setup, self._steps)
         return self._example
+
+    @classmethod
+    def _triggered_kinds(cls) -> list[str]:
+        """Return the kinds for `after_event`. It bypasses a user's rule of a kind only for an event that the user names."""
+        if cls.after_event is None:
+            return []
+        own_rules = () if cls.faults.events else [function.__name__ for function in cls._user_functions]
+        return [kind for kind in cls.faults.kinds if kind not in own_rules]
 
     @property
     def _policy(self) -> FaultPolicy:

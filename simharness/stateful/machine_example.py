@@ -78,8 +78,8 @@ class Setup(NamedTuple):
     """The names of the user's functions that can fail."""
     own_fault_rules: Collection[str]
     """The kinds whose built-in rule the property overrides."""
-    has_after_event: bool
-    """Whether the property has that rule."""
+    triggered_kinds: Collection[str]
+    """The kinds that the rule `after_event` may inject."""
     has_own_may: bool
     """Whether the property overrides `SimulationMachine.may`."""
     tried_kinds: Collection[str] | None
@@ -145,7 +145,7 @@ class MachineExample:
         if allowed.is_default:
             allowed = suited_to(allowed, FaultState(self.base, kinds_of(self.base, setup.kinds), allowed.peers))
         self.policy = FaultPolicy(
-            draws, allowed, self.base, setup.tried_kinds, setup.own_fault_rules, has_after_event=setup.has_after_event
+            draws, allowed, self.base, setup.tried_kinds, setup.own_fault_rules, setup.triggered_kinds
         )
         self._runs_twice = draws(RUNS_TWICE)
         self._steps.draw_rules(draws)

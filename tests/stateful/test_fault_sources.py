@@ -159,9 +159,12 @@ def test_no_fault_escapes_a_limit_by_waiting_for_an_event():
         def may(self, fault_class):
             return super().may(fault_class)
 
+    def restart(_machine):
+        pass
+
     assert triggered_kinds(Unlimited) == {"restart", "peer_pause"}
     assert triggered_kinds(WithMay) == set()
-    assert "restart" not in triggered_kinds(type("OwnRestarts", (Unlimited,), {"restart": rule()(lambda _: None)}))
+    assert "restart" not in triggered_kinds(type("OwnRestarts", (Unlimited,), {"restart": rule()(restart)}))
 
 
 def test_a_replaced_rule_takes_no_proposals(injected):

@@ -93,7 +93,7 @@ def test_an_edit_of_the_strategy_changes_no_replay(define, make_rule, profile, l
     for strategy in (st.sampled_from("abxyz"), st.sampled_from("xy"), st.sampled_from("zyx"), st.text()):
         define(put=make_rule(strategy, "z".__eq__))
         assert verdict_of(text).outcome == "Fail"
-    define(put=make_rule(st.sampled_from("xyz"), "x".__eq__))
+    define(put=make_rule(st.sampled_from("wxyz"), "w".__eq__))
     assert verdict_of(text).outcome == "Pass"
 
 
