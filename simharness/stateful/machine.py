@@ -563,10 +563,9 @@ class SimulationMachine(RuleBasedStateMachine):
     @classmethod
     def _triggered_kinds(cls) -> list[str]:
         """Return the kinds for `after_event`. It bypasses a user's rule of a kind only for an event that the user names."""
-        if cls.after_event is None:
-            return []
+        has_rule = any(item.function.__name__ == "after_event" for item in cls._parts.rules)
         own_rules = () if cls.faults.events else [function.__name__ for function in cls._user_functions]
-        return [kind for kind in cls.faults.kinds if kind not in own_rules]
+        return [kind for kind in cls.faults.kinds if has_rule and kind not in own_rules]
 
     @property
     def _policy(self) -> FaultPolicy:
