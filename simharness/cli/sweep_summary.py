@@ -18,14 +18,16 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from msgspec.structs import replace
+
 from simharness.cli import formatting, progress
 from simharness.cli.default_paths import SWEEPS, default_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.report.coverage_text import ignored_lines
 from simharness.report.record_builder import record_of
 from simharness.report.replay_commands import with_hash_seed
+from simharness.report.vacuity_text import describe_missed_goals, why_inconclusive
 from simharness.search.coverage.goals import GoalKind
-from simharness.search.coverage.vacuity import missed_goals, why_inconclusive
 from simharness.search.determinism.process_comparison import Comparison
 from simharness.search.options import Options
 from simharness.search.result import FailureRecord, ResultRecord, SearchVerdict
@@ -79,17 +81,21 @@ def finish(target: SweepTarget, totals: Totals, comparison: Comparison, uncovere
     result.determinism.why_not_compared = comparison.left_out
     if comparison.lines:
         result.plain_failures.append(FailureRecord(signature="Diverged", headline=comparison.lines[0]))
-    if not result.plain_failures:
-        result.untested = missed_goals(result.goals)
-        # A sweep has many examples, so it demands more than pytest does.
-        result.untested += map(_NO_EFFECT.format, filter(target.requires_effect, totals.faults_without_effect))
-        result.untested += uncovered or ()
-        if totals.verdicts["Inconclusive"] or totals.outcomes["Inconclusive"]:
-            result.untested.append("a verdict is Inconclusive")
+    untested = [] if result.plain_failures else [*_why_untested(target, totals), *(uncovered or ())]
+    result.is_vacuous = bool(untested)
     result.is_finished = True
     session = Session(Options())
     session.test_id = target.name
-    return record_of(result, session)
+    return replace(record_of(result, session), untested=untested)
+
+
+def _why_untested(target: SweepTarget, totals: Totals) -> list[str]:
+    reasons = describe_missed_goals(totals.goals)
+    # A sweep has many examples, so it demands more than pytest does.
+    reasons += [_NO_EFFECT.format(kind) for kind in totals.faults_without_effect if target.requires_effect(kind)]
+    if totals.verdicts["Inconclusive"] or totals.outcomes["Inconclusive"]:
+        reasons.append("a verdict is Inconclusive")
+    return reasons
 
 
 def summary_as_json(args: argparse.Namespace, target: SweepTarget, summary: Summary) -> dict[str, Any]:
@@ -116,7 +122,7 @@ def summary_as_json(args: argparse.Namespace, target: SweepTarget, summary: Summ
         "maxima": _json_counts(totals.maxima),
         "counters": {case: _json_counts(counters) for case, counters in totals.counters.items()},
         "faults_without_effect": totals.faults_without_effect,
-        "untested": missed_goals(totals.goals),
+        "untested": describe_missed_goals(totals.goals),
         "uncovered": summary.uncovered,
         "differs": summary.comparison.lines,
         "left_out": summary.comparison.left_out,
@@ -185,7 +191,7 @@ def _print_coverage(args: argparse.Namespace, target: SweepTarget, summary: Summ
         remark = ". Run more seeds, or remove the fault" if is_required else "; the property does not require one"
         _print_field("no effect", _NO_EFFECT.format(kind) + remark)
     if summary.worst_failure is None:
-        for line in missed_goals(totals.goals):
+        for line in describe_missed_goals(totals.goals):
             _print_field("untested", line)
     for line in summary.record.warnings:
         if line not in (*target.warnings, summary.comparison.left_out):  # these have their own places

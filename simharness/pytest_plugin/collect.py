@@ -17,9 +17,9 @@ from typing import Any
 import pytest
 
 from simharness.pytest_plugin.reports import Reports
+from simharness.report.vacuity_text import why_file_is_vacuous
 from simharness.search import session_options
 from simharness.search.coverage.counters import check_counter
-from simharness.search.coverage.vacuity import why_file_is_vacuous
 from simharness.search.failures import Failure
 from simharness.search.judge_run import ExampleResult, judge_example, run_example
 from simharness.search.scenario_header import UNDECIDED_REPLAY, Header, header_of

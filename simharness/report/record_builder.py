@@ -12,8 +12,8 @@ from typing import Final
 import msgspec
 
 from simharness.report.coverage_text import not_hit
+from simharness.report.vacuity_text import describe_missed_counters, goal_warnings, why_inconclusive, why_vacuous
 from simharness.search.coverage.counters import DECIDED, IGNORED, INCONCLUSIVE
-from simharness.search.coverage.vacuity import missed_counters, missed_program_goals, why_inconclusive
 from simharness.search.distinct_failures import is_expected
 from simharness.search.failure_paths import folder
 from simharness.search.failures import Failure
@@ -52,7 +52,7 @@ def record_of(result: SearchResult, session: Session) -> ResultRecord:
         second_runs=result.determinism.second_runs,
         virtual_ns=result.counts.virtual_ns,
         failures=[_failure_record(failure, session) for failure in result.ranked_failures()] + result.plain_failures,
-        untested=result.untested,
+        untested=why_vacuous(result, session.options),
         not_tried=list(not_hit(result, result.exposed_peers)),
         ignored=_counters_with_prefix(result, IGNORED),
         warnings=_warnings(result),
@@ -135,8 +135,8 @@ def _weak_pass_warnings(result: SearchResult) -> Iterator[str]:
     """Yield the reasons why a Pass says less than the test suggests."""
     counters = result.counters
     required = [name for name in result.requires if name not in result.possible_faults]  # `not_tried` has the others
-    yield from missed_counters(required, counters, result.injected)
-    yield from missed_program_goals(result.goals)
+    yield from describe_missed_counters(required, counters, result.injected)
+    yield from goal_warnings(result.goals)
     for kind, undecided in sorted(_counters_with_prefix(result, INCONCLUSIVE).items()):
         total = undecided + counters[DECIDED + kind]
         if undecided * 100 > total * _MAX_INCONCLUSIVE_PERCENT:

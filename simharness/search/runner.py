@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from simharness.search import session_options
 from simharness.search.coverage.goals import EFFECT
-from simharness.search.coverage.vacuity import missed_counters, why_vacuous
+from simharness.search.coverage.vacuity import missed_goals
 from simharness.search.determinism.final_check import FinalCheck
 from simharness.search.distinct_failures import deciding_failure, goes_on_after, is_expected
 from simharness.search.example.step import is_skip
@@ -144,7 +144,7 @@ class _Search:
         if failure is not None:
             return self._store_failure(self._final_check.with_process_difference(failure))
         self._check_goals()
-        if not self._result.untested and (failure := self._check_determinism()):
+        if not self._result.is_vacuous and (failure := self._check_determinism()):
             return failure
         self._result.is_finished = True
         return None
@@ -210,7 +210,7 @@ class _Search:
                 self._history_file.add(options)
 
     def _check_goals(self) -> None:
-        """Record what the examples have left untested, which makes the verdict Inconclusive."""
+        """Make the verdict Inconclusive if the examples have left something untested."""
         result = self._result
         options = self._session.options
         # A search that needs no effect, such as that of an `@example`, is too short to try each allowed kind.
@@ -219,10 +219,9 @@ class _Search:
         # In a short search, an injected fault often has no effect. Mention that only if it
         # changes the verdict.
         result.requires = self._test.required(kinds if options.fail_unreached else ())
-        result.untested = why_vacuous(result.goals, result.counts.examples, is_timed=bool(options.seconds))
-        if options.fail_unreached:
-            missed = missed_counters(result.requires, result.counters, result.injected)
-            result.untested += [f"{line}. Run more examples, or stop requiring that" for line in missed]
+        misses_counter = options.fail_unreached and not all(result.counters[name] for name in result.requires)
+        # Every judged example has at least the goal `CLAIM`.
+        result.is_vacuous = not result.goals or bool(missed_goals(result.goals)) or misses_counter
 
     def _check_determinism(self) -> Failure | None:
         failure = self._final_check.find_nondeterminism()

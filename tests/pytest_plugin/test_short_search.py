@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from simharness.report.vacuity_text import describe_missed_goals
 from simharness.search.coverage.goals import EFFECT, INJECTED, Goals
-from simharness.search.coverage.vacuity import missed_goals
 from tests.optional_packages import needs_packages
 from tests.stateful.running import project, run_pytest
 
@@ -34,9 +34,9 @@ def test_waits(world):
     ],
 )
 def test_few_examples_without_a_fault_blame_the_search(goals: Goals) -> None:
-    [line] = missed_goals(goals, 2)
+    [line] = describe_missed_goals(goals, 2)
     assert line.startswith("the search was too short for any fault to have an effect: 2 examples.")
-    assert missed_goals(goals, 100)[0].startswith("no fault")
+    assert describe_missed_goals(goals, 100)[0].startswith("no fault")
 
 
 @pytest.mark.slow

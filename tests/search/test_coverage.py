@@ -6,9 +6,9 @@ from hypothesis import find
 
 from simharness import SimulationMachine, faults, ints, links, meshes
 from simharness.report.summary import table
+from simharness.report.vacuity_text import describe_missed_counters, describe_missed_goals
 from simharness.search.coverage.counters import check_counter, count, fixed_counters, needs_observer
 from simharness.search.coverage.goals import Goal, GoalKind
-from simharness.search.coverage.vacuity import missed_counters, missed_goals
 from simharness.search.example.simulation import Simulation
 from simharness.search.faults.effects import Effects
 from simharness.search.faults.state import FaultState
@@ -292,13 +292,13 @@ def test_a_vacuous_property_is_noticed():
     assert error is None
     assert dict(stats.counts.outcomes) == {"Inconclusive": 5}
     assert "every verdict of message_size_bounded(message_kind=Ping) is Inconclusive" in " ".join(
-        missed_goals(stats.goals)
+        describe_missed_goals(stats.goals)
     )
-    lines = missed_counters(
+    lines = describe_missed_counters(
         (*Vacuous.faults.kinds, "precondition:event_count"), stats.counters, {*Vacuous.faults.kinds}
     )
     assert lines == ["no peer_kill or loss_burst had an effect, every verdict of event_count is Inconclusive"]
-    lines = missed_counters(Vacuous.faults.kinds, stats.counters, {"loss_burst"})
+    lines = describe_missed_counters(Vacuous.faults.kinds, stats.counters, {"loss_burst"})
     assert lines == ["no loss_burst had an effect, the search never tried peer_kill"]
 
 

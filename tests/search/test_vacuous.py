@@ -3,7 +3,7 @@
 import pytest
 
 import simharness as sim
-from simharness.search.coverage.vacuity import missed_goals
+from simharness.report.vacuity_text import describe_missed_goals
 from simharness.systems.swim.assertions import ConvergenceAfter
 from tests.stateful.running import explore, project, run_pytest
 
@@ -75,7 +75,7 @@ def counted(run, event):
 def missed(**attributes):
     stats, error = explore(type("Changed", (Sound,), attributes))
     assert error is None
-    return missed_goals(stats.goals)
+    return describe_missed_goals(stats.goals)
 
 
 @pytest.mark.parametrize(

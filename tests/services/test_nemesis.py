@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.report.failure_text import PropertyFailedError
+from simharness.report.vacuity_text import describe_missed_goals
 from simharness.search import session_options
-from simharness.search.coverage.vacuity import missed_goals
 from simharness.search.options import Options
 from simharness.services.faults.fault_blocks import forbidden_faults
 from simharness.services.faults.long_faults import fault_lengths_ns
@@ -133,7 +133,9 @@ def test_a_named_event_triggers_faults_after_the_workload():
 
 def test_a_function_that_never_names_a_leader_gives_no_pass():
     stats, _ = search_of(flooded.knows_no_leader)
-    assert any("named no leader in any example" in line for line in missed_goals(stats.goals, stats.counts.examples))
+    assert any(
+        "named no leader in any example" in line for line in describe_missed_goals(stats.goals, stats.counts.examples)
+    )
 
 
 def test_an_async_function_for_the_leader_runs_in_the_loop_of_the_test():

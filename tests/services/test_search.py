@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 
 import simharness as sim
 from simharness.report.failure_text import PropertyFailedError
+from simharness.report.vacuity_text import describe_missed_goals
 from simharness.search import session_options
 from simharness.search.coverage.goals import EFFECT
-from simharness.search.coverage.vacuity import missed_goals
 from simharness.search.options import FIX, Options
 from simharness.search.settings import SettingError
 from simharness.services.faults.planned_example import PlannedExample
@@ -142,7 +142,7 @@ def test_faults_have_no_effect_in_blocks_without_work() -> None:
     """One block is empty, and the work of the other does not touch the service that it hits."""
     stats, failure = search_of(cases.works_beside_its_blocks)
     assert (failure, stats.fault_list.examples_with_effect, stats.goals[EFFECT]) == (None, 0, False)
-    (line,) = missed_goals(stats.goals, stats.counts.examples)
+    (line,) = describe_missed_goals(stats.goals, stats.counts.examples)
     assert line.startswith("no `world.faults` block had work")
 
 

@@ -3,8 +3,8 @@
 import pytest
 
 import simharness as sim
+from simharness.report.vacuity_text import describe_missed_goals
 from simharness.search.coverage.goals import GoalKind
-from simharness.search.coverage.vacuity import missed_goals
 from tests.stateful.running import explore
 
 
@@ -69,7 +69,7 @@ def test_the_default_faults_suit_the_scenario(peers, has_links):
     """Kinds that cannot apply are not drawn, and do not make the property vacuous."""
     attributes = {"scenarios": sim.meshes({SERVER: peers}), "faults": sim.faults(), "max_examples": 40}
     stats, error = explore(type("Default", (Few,), attributes))
-    assert (error, missed_goals(stats.goals)) == (None, [])
+    assert (error, describe_missed_goals(stats.goals)) == (None, [])
     assert stats.counters["restart"]
     faults = {goal.subject for goal in stats.goals if goal.kind == GoalKind.FAULT}
     assert ("partition" in faults) is has_links

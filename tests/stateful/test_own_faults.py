@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 import simharness as sim
 from simharness.cli.main import main
+from simharness.report.vacuity_text import describe_missed_goals
 from simharness.search.coverage.goals import EFFECT
-from simharness.search.coverage.vacuity import missed_goals
 from simharness.search.faults.milder_faults import milder_faults
 from simharness.search.judge_run import judge_first_run, run_example
 from simharness.simulator.plugins import fault_classes
@@ -161,7 +161,7 @@ def test_a_fault_without_an_effect_is_not_a_pass(tmp_path, monkeypatch):
 def test_other_faults_do_not_hide_one_without_an_effect(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     result, _ = explore(machine(1, Idle, sim.fault.Restart, max_examples=15))
-    (message,) = missed_goals(result.goals)
+    (message,) = describe_missed_goals(result.goals)
     assert message.startswith(f"the fault {Idle.kind} had no effect")
 
 

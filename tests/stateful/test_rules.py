@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import Bundle, consumes, initialize, invariant, precondition, rule
 
 import simharness as sim
-from simharness.search.coverage.vacuity import missed_goals
+from simharness.report.vacuity_text import describe_missed_goals
 from simharness.search.options import FIX
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.scenario.faults.command import GiveCommand
@@ -75,7 +75,7 @@ def run_report(error, tmp_path, **names):
 @pytest.mark.slow
 def test_the_correct_store_agrees_with_its_model():
     stats, error = explore(Database)
-    assert (error, missed_goals(stats.goals)) == (None, [])
+    assert (error, describe_missed_goals(stats.goals)) == (None, [])
     assert stats.counts.outcomes["Pass"] == stats.counts.examples == 100
 
 
@@ -369,7 +369,7 @@ def test_rules_that_test_nothing_are_reported():
     class NoClaim(Pushes):
         assertions = ()
 
-    missed = missed_goals(explore(Dead)[0].goals) + missed_goals(explore(NoClaim)[0].goals)
+    missed = describe_missed_goals(explore(Dead)[0].goals) + describe_missed_goals(explore(NoClaim)[0].goals)
     assert [line.partition(",")[0].partition(".")[0] for line in missed] == [
         "never never ran",
         "no command ignored got the answer `ok` in time",
@@ -487,7 +487,7 @@ def test_a_claim_in_a_helper_counts():
         def compare(self):
             check_model(self)
 
-    assert [line.partition(",")[0] for line in missed_goals(explore(Helped)[0].goals)] == ["never never ran"]
+    assert [line.partition(",")[0] for line in describe_missed_goals(explore(Helped)[0].goals)] == ["never never ran"]
 
 
 def test_a_name_that_only_resembles_a_check_is_no_claim():

@@ -19,8 +19,8 @@ from simharness.cli.default_paths import PICTURE_MARK, default_name, flat_name
 from simharness.cli.exit_codes import ABORTED, FAILED, INCONCLUSIVE, PASSED
 from simharness.cli.link_waits import LinkWaits
 from simharness.cli.stdio import print_error
+from simharness.report.vacuity_text import why_file_is_vacuous
 from simharness.search.coverage.counters import count
-from simharness.search.coverage.vacuity import why_file_is_vacuous
 from simharness.search.faults.effects import Effects
 from simharness.search.scenario_header import UNDECIDED_REPLAY, Header, optional_header
 from simharness.simulator.bundle.files import structured_io

@@ -2,7 +2,7 @@
 
 For example, "at most 3 elections" holds trivially if no election ever occurs, so the assertion
 comes with the goal that one does. Each example reports which goals apply to it, and which of those
-it reached. `vacuity.py` merges these reports, and explains the goals that were missed.
+it reached. `vacuity.py` merges these reports.
 """
 
 from enum import StrEnum, auto
@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 
 class GoalKind(StrEnum):
-    """The kinds of goals. `vacuity` has their messages. The driver of a service test may add kinds, and words some itself."""
+    """The kinds of goals. `report/vacuity_text.py` words them. The driver of a service test may add and word others."""
 
     CLAIM = auto()
     """The test has at least one assertion, so it is able to fail."""

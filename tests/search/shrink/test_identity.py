@@ -3,7 +3,8 @@
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.search.coverage.vacuity import goals_of_run, missed_goals
+from simharness.report.vacuity_text import describe_missed_goals
+from simharness.search.coverage.vacuity import goals_of_run
 from simharness.search.shrink.signature import identity_of, signature_of
 from simharness.simulator.checks.checker import Checker
 from simharness.simulator.checks.counts import EventCount
@@ -56,5 +57,5 @@ def test_a_decided_claim_does_not_hide_an_undecided_one_of_its_class() -> None:
     """Each topic is a goal."""
     claims = tuple(Published(topic=topic, broker="a", limit=1) for topic in ("news", "sport"))
     run = sim.simulate(replace(SCENARIO, assertions=claims))
-    (missed,) = missed_goals(goals_of_run(run, {}, {}, KINDS))
+    (missed,) = describe_missed_goals(goals_of_run(run, {}, {}, KINDS))
     assert "Published(topic=sport) is Inconclusive" in missed

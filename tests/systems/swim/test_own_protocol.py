@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 import simharness as sim
-from simharness.search.coverage.vacuity import missed_goals
+from simharness.report.vacuity_text import describe_missed_goals
 from simharness.simulator.checks.evaluation import StreamingEvaluator
 from simharness.systems.swim import assertions as swim
 from simharness.systems.swim.assertions.accusations import NoNewAccusation
@@ -232,6 +232,6 @@ def test_a_search_reports_the_missing_input():
         max_duration_ms, max_examples = 1_000, 3
 
     result, _ = explore(Bounded)
-    (message,) = missed_goals(result.goals)
+    (message,) = describe_missed_goals(result.goals)
     assert "is Inconclusive: a recorded no `SwimIncarnationBumped`" in message
     assert "More time" not in message

@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.slow, needs("torchrun", packages=("torch",))]
 )
 def test_a_correct_job_survives(test) -> None:
     stats, failure = search_of(test, examples=8, shrink_seconds=0)
-    assert (failure and failure.headline, stats.untested) == (None, [])
+    assert (failure and failure.headline, stats.is_vacuous) == (None, False)
 
 
 @pytest.mark.parametrize(
