@@ -7,7 +7,7 @@ user's rules, invariants or `teardown`. The outcome depends on how the rules end
 - Normally: the run continues through its *quiet phase*, if any, in which all faults are healed.
 - A declared assertion fails, or the engine aborts: the outcome is the run so far.
 - A step raises an exception: the outcome is a new run whose only assertion replays the steps.
-- A step's `assume` fails: there is no outcome.
+- A step's `assume` fails: there is no outcome. As in Hypothesis, nothing that this step has done is checked.
 - Any other error says nothing about the system, and reaches the caller.
 """
 
@@ -131,9 +131,8 @@ class MachineExample:
             else:
                 return Outcome(self._with_goals(self._finish_run()), self._origin, self._runs_twice)
             finally:
-                if self._stepper is not None:
-                    with at_checkpoints(None):  # the search's time limit must not discard the outcome
-                        self._steps.clean_up(self._stepper.run)
+                with at_checkpoints(None):  # the search's time limit must not discard the outcome
+                    self._steps.clean_up(None if self._stepper is None else self._stepper.run)
 
     def draw(self) -> None:
         """Draw the base, the fault policy and the enabled rules."""

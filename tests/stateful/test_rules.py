@@ -262,6 +262,47 @@ def test_teardown_runs_after_the_quiet_phase_and_may_give_commands():
     assert [kind_of(mutation) for mutation in error.failure.scenario.mutations] == ["command"]
 
 
+@pytest.mark.parametrize(
+    "teardown",
+    [lambda self: self.data.draw(st.integers().filter(lambda _: False)), lambda self: self.wait(-1), pytest.skip],
+    ids=["rejected draw", "usage error", "skip"],
+)
+def test_teardown_cannot_hide_the_failure_that_it_follows(teardown):
+    class Broken(_Small):
+        @initialize(data=st.data())
+        def begin(self, data):
+            self.data, self.is_broken = data, False
+
+        @rule(value=st.integers(0, 9))
+        def step(self, value):
+            self.is_broken = value > 6
+            assert not self.is_broken
+
+        def teardown(self):
+            if self.is_broken:
+                teardown("skipped" if teardown is pytest.skip else self)
+
+    _, error = explore(Broken)
+    assert (str(error).startswith("step fails at "), "state.step(value=7)" in str(error)) == (True, True)
+
+
+def test_each_machine_is_torn_down_although_its_scenario_is_rejected():
+    live = []
+
+    class Rejects(_Small):
+        scenarios = st.tuples(_Small.scenarios, st.booleans()).map(lambda drawn: assume(drawn[1]) and drawn[0])
+        max_examples = 5
+
+        def __init__(self):
+            super().__init__()
+            live.append(self)
+
+        def teardown(self):
+            live.remove(self)
+
+    assert (explore(Rejects)[0].counts.examples, live) == (5, [])
+
+
 @pytest.mark.slow
 def test_the_faults_of_a_users_rule_shrink():
     class Killer(_Small):

@@ -21,10 +21,11 @@ from hypothesis.errors import UnsatisfiedAssumption
 from simharness.search.draws._hypothesis import Draws, current_draws, replayed_draws
 from simharness.search.draws.numbers import pick
 from simharness.search.example.simulation import Simulation
-from simharness.search.example.step import CHECK, TEARDOWN, Step, is_skip, is_step_error
+from simharness.search.example.step import CHECK, TEARDOWN, Step
 from simharness.stateful import _hypothesis
 from simharness.stateful._hypothesis import Rules, is_possible
 from simharness.support.errors import ArgumentError, EngineAbort
+from simharness.support.interrupts import is_interrupt
 from simharness.support.run_context.checker_results import CheckerResults, current_results
 from simharness.support.safe_repr import shown
 
@@ -236,20 +237,20 @@ class StepRunner:
         self._is_torn_down = True
         return type(self.machine).teardown(self.machine)
 
-    def clean_up(self, run: Simulation) -> None:
-        """Close the hosts, and call `teardown` if it has not run as a step.
+    def clean_up(self, run: Simulation | None) -> None:
+        """Close the hosts if the run has begun, and call `teardown` if it has not run as a step.
 
-        In that case `teardown` only serves to free resources. The example was cut short, so
-        failures and skips in it are ignored.
+        In that case `teardown` only serves to free resources. It meets the state of an example that was cut short,
+        so its errors are ignored: they would hide the failure that has ended the example.
         """
-        with suppress(EngineAbort):  # the run has reported it, or an earlier failure comes first
-            run.close()
+        if run is not None:
+            with suppress(EngineAbort):  # the run has reported it, or an earlier failure comes first
+                run.close()
         if not self._is_torn_down:
-            run.refuse_steps()
+            if run is not None:
+                run.refuse_steps()
             try:
                 self.tear_down()
             except BaseException as error:
-                if not (
-                    is_step_error(error) or is_skip(error) or isinstance(error, EngineAbort | UnsatisfiedAssumption)
-                ):
+                if is_interrupt(error):
                     raise
