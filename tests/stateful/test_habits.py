@@ -1,8 +1,10 @@
 """Hypothesis' settings and decorators on a property: each works, or is refused with the reason."""
 
 import re
+import sys
 from contextlib import contextmanager
 from dataclasses import replace
+from importlib import import_module
 
 import pytest
 from hypothesis import (
@@ -165,6 +167,15 @@ def test_a_seed_fixes_the_examples():
     assert drawn(settings(derandomize=True)(small()), seed=None) == drawn(small(), seed=0)
 
 
+def test_a_seed_gives_the_same_examples_after_an_unrelated_import(tmp_path, monkeypatch):
+    """Hypothesis would draw the constants of each imported module of the project."""
+    before = drawn(machine(max_examples=10))
+    tmp_path.joinpath("many_constants.py").write_text(f"VALUES = {[*range(100, 200)]}")
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setitem(sys.modules, "many_constants", import_module("many_constants"))
+    assert drawn(machine(max_examples=10)) == before
+
+
 @pytest.mark.parametrize(
     ("own", "options", "in_ci", "expected"),
     [
@@ -191,11 +202,11 @@ def test_without_pytest_the_database_keeps_the_failure_of_each_property(monkeypa
         return replace(chosen, hypothesis=settings(chosen.hypothesis, database=database))
 
     monkeypatch.setattr(search, "choose_settings", in_memory)
-    for name in ("first", "second"):
-        explore(machine(0, name=name), profile=Profile(name="quick", shrinks=False), seed=None)
-    assert sum(map(bool, database.data.values())) == 2
+    for members in ({"name": "first"}, {"name": "second"}, {"name": "first", "__module__": "another"}):
+        explore(machine(0, **members), profile=Profile(name="quick", shrinks=False), seed=None)
+    assert sum(map(bool, database.data.values())) == 3
     assert explore(machine(name="first", max_examples=2), seed=None)[1] is None
-    assert sum(map(bool, database.data.values())) == 1
+    assert sum(map(bool, database.data.values())) == 2
 
 
 @pytest.mark.slow

@@ -153,7 +153,10 @@ class ExampleDraws(Draws):
     """The draws of one example of a search. They are random, or repeat some choices."""
 
     def __init__(self, source: Random | Choices) -> None:
-        super().__init__(ConjectureData(random=source) if isinstance(source, Random) else _data_from(source))
+        if isinstance(source, Random):
+            super().__init__(ConjectureData(random=source, provider=_WithBuiltInConstants))
+        else:
+            super().__init__(_data_from(source))
         self._seconds = 0.0
 
     @contextmanager
