@@ -72,8 +72,8 @@ class DrawnOrigin(Origin):
     quiet_from_ns: int | None = None
     injected: tuple[Mutation, ...] = ()
     """The mutations that user-defined rules have injected."""
-    keeps_times: bool = False
-    """Whether no fault or repair may move, because the test's own `may` can depend on the time."""
+    has_own_may: bool = False
+    """Whether the property overrides `may`. That method can depend on the time, so no fault or repair may then move."""
 
     def start(self, scenario: Scenario) -> Scenario:
         """Mark the rule faults as removable, and restore any part of the base that the failure cut off."""
@@ -244,7 +244,7 @@ class DrawnOrigin(Origin):
 
     def _movable_faults(self, scenario: Scenario) -> list[Mutation | Triggered]:
         """Return the rule faults and their repairs that may come earlier."""
-        if self.keeps_times:
+        if self.has_own_may:
             return []
         quiet_from_ns = U63_MAX if self.quiet_from_ns is None else self.quiet_from_ns
         rule_faults = self._rule_faults(scenario)

@@ -15,7 +15,8 @@ A machine can also run without a search, in `steps/replay.py` or after `from_fil
 """
 
 import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
 from functools import cache, partial
 from pathlib import Path
 from types import MappingProxyType
@@ -144,7 +145,8 @@ class SimulationMachine(RuleBasedStateMachine):
     _own_settings: Mapping[str, Any] = MappingProxyType({})
     """The values from `@settings`, apart from the attributes above."""
     _proposal: Mutation | None = None
-    """The fault of the nemesis that is being offered to its rule."""
+    """The fault that `may` is being asked about: a proposal of the nemesis, or a fault of a replayed scenario."""
+    _has_own_may = False
     _parts = Rules([], [], [])
     """All rules and invariants of the class, including the built-in ones."""
     _fault_rule_names: tuple[str, ...] = tuple(fault_classes.CORE_FAULTS)
@@ -166,6 +168,7 @@ class SimulationMachine(RuleBasedStateMachine):
             raise TypeError(f"{cls.__module__}.{cls.__qualname__}: {mistake}")
         if "name" not in cls.__dict__:
             cls.name = re.sub(r"(?<!^)(?=[A-Z])", "_", cls.__name__).lower()
+        cls._has_own_may = cls.may is not SimulationMachine.may
         cls._select_fault_rules()
         cls.TestCase = test_case_of(cls)  # type: ignore[assignment]  # in place of Hypothesis' descriptor
 
@@ -176,6 +179,16 @@ class SimulationMachine(RuleBasedStateMachine):
         functions.append(cls.teardown)
         cls._user_functions = tuple([function for function in functions if not _is_built_in(function)])
         cls._is_scripted = cls.max_duration_ms is None and not (cls.faults.kinds or cls._user_functions)
+        cls._refuse_hidden_rules()
+
+    @classmethod
+    def _refuse_hidden_rules(cls) -> None:
+        """Refuse a member that takes the place of an allowed fault's rule, and is not a rule itself."""
+        rule_names = [item.function.__name__ for item in (*cls._parts.rules, *cls._parts.initializers)]
+        for kind in cls._own_fault_rules:
+            if kind in cls.faults.kinds and getattr(getattr(cls, kind), "__name__", "") not in rule_names:
+                problem = f"`{kind}` hides the rule that injects this fault. Rename it, or give it `@rule`"
+                raise TypeError(f"{cls.__module__}.{cls.__qualname__}: {problem}")
 
     @classmethod
     def _select_fault_rules(cls) -> None:
@@ -190,7 +203,7 @@ class SimulationMachine(RuleBasedStateMachine):
         )
         if cls.after_event in (None, _AFTER_EVENT):
             # `may` cannot decline a fault once it waits for its event, so a user's `may` needs named events.
-            is_wanted = bool(cls.faults.events) or cls.may is SimulationMachine.may
+            is_wanted = bool(cls.faults.events) or not cls._has_own_may
             has_triggers = cls.faults.has_triggers and bool(cls.faults.kinds) and is_wanted
             cls.after_event = _AFTER_EVENT if has_triggers else None  # type: ignore[method-assign, assignment]  # None removes a rule
 
@@ -385,7 +398,7 @@ class SimulationMachine(RuleBasedStateMachine):
     def from_file(cls, file: str | Path) -> Self:
         """Return a machine with a scenario file's peers but not its faults. Failure reports begin with this call.
 
-        The invariants are checked after each rule and each `advance`.
+        The invariants are checked after each of your rules and each `advance`.
 
         Raises:
             ScenarioError: If the file is invalid.
@@ -497,27 +510,24 @@ class SimulationMachine(RuleBasedStateMachine):
 
     def _offer_to_rule(self, fault: Mutation) -> bool:
         """Call the rule of a fault that the nemesis proposes, if `may` allows that now. Return whether it did."""
-        if type(self).may is not SimulationMachine.may and self._steps.is_initializing:
-            return False  # a user's `may` can rely on the `@initialize` rules
-        self._proposal = fault
-        try:
-            is_allowed = self._ask_may(type(fault))
+        with self._proposing(fault) as is_allowed:
             if is_allowed:
-                getattr(self, fault.kind)(fault=fault)
-        finally:
-            self._proposal = None
+                getattr(type(self), fault.kind)(self, fault=fault)  # the instance may have an attribute of that name
         return is_allowed
 
-    def _allows_replayed(self, fault: Mutation) -> bool:
-        """Return whether a user's `may` agrees to a fault that a replayed scenario has at this instant."""
+    @contextmanager
+    def _proposing(self, fault: Mutation) -> Iterator[bool]:
+        """Make a fault the proposal during a block, and yield whether `may` allows it now."""
         self._proposal = fault
         try:
-            return not self._steps.is_initializing and self._ask_may(type(fault))
+            # A user's `may` can rely on the `@initialize` rules.
+            is_too_early = self._has_own_may and self._steps.is_initializing
+            yield not is_too_early and self._ask_may(type(fault))
         finally:
             self._proposal = None
 
     def _ask_may(self, fault_class: type[Mutation]) -> bool:
-        """Call `may`, perhaps while a user's rule waits. Its error is no failure of that rule."""
+        """Call `may` while a user's rule may be waiting. An error of `may` must not count as a failure of that rule."""
         try:
             return self.may(fault_class)
         except Exception as error:
@@ -553,7 +563,7 @@ class SimulationMachine(RuleBasedStateMachine):
             claims=self._own_claims(),
             own_fault_rules=cls._own_fault_rules,
             triggered_kinds=cls._triggered_kinds(),
-            has_own_may=cls.may is not SimulationMachine.may,
+            has_own_may=cls._has_own_may,
             tried_kinds=tried_kinds,
             stops_at_failure=stops_at_failure,
         )
@@ -564,7 +574,7 @@ class SimulationMachine(RuleBasedStateMachine):
     def _triggered_kinds(cls) -> list[str]:
         """Return the kinds for `after_event`. It bypasses a user's rule of a kind only for an event that the user names."""
         has_rule = any(item.function.__name__ == "after_event" for item in cls._parts.rules)
-        own_rules = () if cls.faults.events else [function.__name__ for function in cls._user_functions]
+        own_rules = () if cls.faults.events else cls._own_fault_rules
         return [kind for kind in cls.faults.kinds if has_rule and kind not in own_rules]
 
     @property

@@ -302,7 +302,7 @@ class MachineExample:
             # the shrinker from changing the base.
             choices=() if self.setup.has_own_may else self._base_choices,
             fixed_choices=self._base_choices,
-            keeps_times=self.setup.has_own_may,
+            has_own_may=self.setup.has_own_may,
             base=self.base,
             durations_ms=(machine.max_duration_ms, machine.quiet_ms),
             faults=replace(machine.faults, kinds=rule_fault_kinds),

@@ -83,7 +83,7 @@ class MachineOrigin(DrawnOrigin):
         guarded = [
             fault
             for fault in rule_faults
-            if self.keeps_times and isinstance(fault, Mutation) and not fault.is_end(scenario)
+            if self.has_own_may and isinstance(fault, Mutation) and not fault.is_end(scenario)
         ]
         if not (self.steps or self.injected or guarded):
             yield Candidate(scenario, replace(self, replayed=None, dispatches=0))

@@ -174,3 +174,28 @@ def test_a_replaced_rule_takes_no_proposals(injected):
             pass
 
     assert {fault.kind for fault in proposals(OwnRestarts, injected)} == {"partition", "peer_pause"}
+
+
+class _Restarts(sim.SimulationMachine):
+    scenarios = sim.meshes(peers=3)
+    faults = sim.faults(sim.fault.Restart)
+    max_duration_ms = 2_000
+
+
+def test_an_attribute_of_the_instance_may_have_the_name_of_a_fault(injected):
+    class Counts(_Restarts):
+        def __init__(self):
+            super().__init__()
+            self.restart = 0
+
+    for seed in range(6):
+        assert faults_from_elsewhere(Counts, seed, injected) == []
+        if any(is_proposed for _, is_proposed in injected):
+            return
+    pytest.fail("the nemesis has proposed no fault")
+
+
+def test_a_method_cannot_silently_take_the_place_of_a_fault_rule():
+    with pytest.raises(TypeError, match="`restart` hides the rule that injects this fault"):
+        type("Hides", (_Restarts,), {"restart": lambda _: None})
+    assert type("Unrelated", (_Restarts,), {"partition": lambda _: 7}).partition(None) == 7

@@ -82,12 +82,10 @@ class _Replay:
 
     def _ask_may(self, _due: Mutation | None = None) -> bool:
         """Ask about the faults of this instant. Return False, because the scenario already has them."""
-        machine = self._machine
-        self._unallowed = [
-            fault
-            for fault in self._unallowed
-            if fault.at_ns != machine.now_ns or not machine._allows_replayed(fault)  # noqa: SLF001  # no API for users
-        ]
+        for fault in [fault for fault in self._unallowed if fault.at_ns == self._machine.now_ns]:
+            with self._machine._proposing(fault) as is_allowed:  # noqa: SLF001  # no API for users
+                if is_allowed:
+                    self._unallowed.remove(fault)
         return False
 
     def run(self, scenario: Scenario, steps: Sequence[Step | SavedStep]) -> Replayed:

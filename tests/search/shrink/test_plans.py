@@ -185,7 +185,7 @@ CUT, HEAL = isolation(2_000, B, 4_000)
 @pytest.mark.parametrize(
     ("origin", "plan"),
     [
-        pytest.param(origin_of(keeps_times=True), [CUT, HEAL], id="own may"),
+        pytest.param(origin_of(has_own_may=True), [CUT, HEAL], id="own may"),
         pytest.param(origin_of(quiet_from_ns=HEAL.at_ns), [CUT, HEAL], id="quiet phase"),
         pytest.param(origin_of(with_mutations(BASE, [HEAL])), [CUT, HEAL], id="scripted heal"),
         pytest.param(origin_of(), [HEAL, *after_first_echo([CUT])], id="unknown order"),
