@@ -162,8 +162,11 @@ class _Search:
             main_options = replace(main_options, history=self._history_file.start_of(main_options))
         self._result.options = main_options.words()
         try:
-            following = self._recheck_known_failures(self._known, main_options) if self._known else main_options
-            failure = following if isinstance(following, Failure) else self._run_examples(following)
+            failure = None
+            options = main_options
+            if self._known:
+                failure, options = self._recheck_known_failures(self._known, main_options)
+            failure = failure or self._run_examples(options)
             if failure is not None:
                 # The summary names the search that found the failure, even if it was only replayed.
                 self._result.options = (failure.discovery.options or main_options).words()
@@ -174,14 +177,14 @@ class _Search:
             self._result.notes.append(f"the search ended early: {error}")
         return deciding_failure(self._result.failures.values(), self._session)
 
-    def _recheck_known_failures(self, known: KnownFailures, main_options: Options) -> Options | Failure:
-        """Replay the known failures and repeat their searches. Return the options for the main search, unless one fails."""
+    def _recheck_known_failures(self, known: KnownFailures, main_options: Options) -> tuple[Failure | None, Options]:
+        """Replay the known failures and repeat their searches. Return any failure, and the options for the main search."""
         __tracebackhide__ = True
         session = self._session
         try:
             plan = known.replay_and_plan(main_options)
             if isinstance(plan, Failure):
-                return plan
+                return plan, main_options
             for options in plan.repeats:
                 note = f"repeats the search that failed earlier: {' '.join(options.words())}"
                 self._result.notes.append(note)
@@ -192,8 +195,8 @@ class _Search:
                     if failure is None and plan.compares_processes and not self._result.failures:
                         failure = self._check_determinism()
                     if failure is not None:
-                        return failure
-            return plan.main
+                        return failure, plan.main
+            return None, plan.main
         finally:
             self._result.counts.known_examples = self._result.counts.examples
 

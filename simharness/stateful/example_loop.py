@@ -36,7 +36,7 @@ from simharness.search.judge_run import Example
 from simharness.search.loop import Budget, Searchable, ends_search
 from simharness.search.settings import SearchSettings, SettingError, choose_settings
 from simharness.search.shrink.origin import Choices
-from simharness.stateful.machine_example import Outcome
+from simharness.stateful.machine_example import ExampleOutcome
 from simharness.support.errors import ArgumentError
 from simharness.support.run_context.progress import at_checkpoints
 
@@ -55,7 +55,7 @@ _MAX_ATTEMPTS: Final = 100
 class ExampleRunner(Protocol):
     """Runs one example with the current draws."""
 
-    def __call__(self, tried_kinds: Collection[str] | None, *, stops_at_failure: bool) -> Outcome | None:
+    def __call__(self, tried_kinds: Collection[str] | None, *, stops_at_failure: bool) -> ExampleOutcome | None:
         """The arguments are those of `Setup`. Return None if a step's `assume` rejects the example."""
 
 
@@ -92,22 +92,22 @@ class SearchableProperty(Searchable):
         __tracebackhide__ = True
         return _Loop(self, judge, chosen, budget).run()
 
-    def outcomes(self) -> st.SearchStrategy[Outcome]:
+    def outcomes(self) -> st.SearchStrategy[ExampleOutcome]:
         """Return the examples, without a verdict. Each one runs to its end while it is drawn."""
         run_example = self.runner(choose_settings(self.settings, session_options.current().options))
 
         @st.composite
-        def outcomes(draw: st.DrawFn) -> Outcome:
+        def outcomes(draw: st.DrawFn) -> ExampleOutcome:
             draw(st.data())  # the example draws from it
             return run_example(None, stops_at_failure=False) or hypothesis.reject()
 
         return outcomes()
 
     @cached_property
-    def _sample(self) -> Callable[[str], list[Outcome]]:
+    def _sample(self) -> Callable[[str], list[ExampleOutcome]]:
         return sampler(self.outcomes())
 
-    def swept_outcome(self, seed: int) -> Outcome:
+    def swept_outcome(self, seed: int) -> ExampleOutcome:
         """Run the example that a sweep has for a seed.
 
         Raises:
@@ -209,7 +209,7 @@ class _Loop:
             self._settings.database.save(self._database_key, inputs.encode(draws.choices))
         return failure
 
-    def _outcome_of(self, draws: ExampleDraws, inputs: _Inputs) -> Outcome | None:
+    def _outcome_of(self, draws: ExampleDraws, inputs: _Inputs) -> ExampleOutcome | None:
         """Run an example. Return None if a strategy or `assume` rejects it."""
         __tracebackhide__ = True
         self._budget.begin_example()

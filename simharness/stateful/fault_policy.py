@@ -74,6 +74,7 @@ class FaultPolicy:
         has_own_timing = allowed.events != () and allowed.leader is None
         suits_plans = len(base.peers) > 1 and bool(fault_kinds) and not has_own_timing
         self.has_plan = suits_plans and (bool(self._due_kinds) or draws(st.booleans()))
+        """Whether the nemesis proposes the faults. `start` corrects this once the plan is drawn."""
         self.kinds = allowed.kinds
         """The allowed kinds that this example uses."""
         self._only_after_events = False

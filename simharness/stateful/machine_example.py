@@ -1,4 +1,4 @@
-"""Run one example of a property, from its first draw to its `Outcome`. Nothing here judges, shrinks or reports it.
+"""Run one example of a property, from its first draw to its outcome. The search judges that outcome afterwards.
 
 The *base* is the scenario that the property's strategy draws, before rules add faults and commands. *Goals*
 record what the example has exercised, so that the search can detect a vacuous Pass. A *step* is a call of the
@@ -88,7 +88,7 @@ class Setup(NamedTuple):
     """Whether a failed safety assertion ends the rules. A sweep wants the verdicts of all assertions instead."""
 
 
-class Outcome(NamedTuple):
+class ExampleOutcome(NamedTuple):
     """A finished example."""
 
     example: Example
@@ -114,7 +114,7 @@ class MachineExample:
         self._is_drawn = False
         self._stepper: TimeStepper | None = None
 
-    def run(self, run_rules: Callable[[Any], None]) -> Outcome | None:
+    def run(self, run_rules: Callable[[Any], None]) -> ExampleOutcome | None:
         """Let Hypothesis' loop run the machine's rules, finish the run, and return the outcome."""
         __tracebackhide__ = True
         with tracking_checkers():
@@ -124,12 +124,12 @@ class MachineExample:
             except BaseException as error:
                 example = None if is_interrupt(error) else self._cut_short_by(error)
                 if example is not None:
-                    return Outcome(example, self._origin, self._runs_twice)
+                    return ExampleOutcome(example, self._origin, self._runs_twice)
                 if isinstance(error, UnsatisfiedAssumption) and self._stepper is not None:
                     return None
                 raise
             else:
-                return Outcome(self._with_goals(self._finish_run()), self._origin, self._runs_twice)
+                return ExampleOutcome(self._with_goals(self._finish_run()), self._origin, self._runs_twice)
             finally:
                 with at_checkpoints(None):  # the search's time limit must not discard the outcome
                     self._steps.clean_up(None if self._stepper is None else self._stepper.run)

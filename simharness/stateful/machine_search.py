@@ -31,7 +31,7 @@ from simharness.simulator.engine.execution import Limits
 from simharness.stateful import _hypothesis
 from simharness.stateful.example_loop import ExampleRunner, SearchableProperty
 from simharness.stateful.known_failure_update import update_for_property
-from simharness.stateful.machine_example import MachineExample, Outcome
+from simharness.stateful.machine_example import ExampleOutcome, MachineExample
 from simharness.stateful.steps.rules_hold import reference_to
 
 MIN_STEPS: Final = 8
@@ -82,7 +82,7 @@ def searchable_machine(machine: Any, given: settings | None = None) -> Searchabl
             hypothesis_settings = settings(hypothesis_settings, stateful_step_count=1 + MIN_STEPS)
         run_rules = _hypothesis.rule_loop(hypothesis_settings)
 
-        def run_example(tried_kinds: Collection[str] | None, *, stops_at_failure: bool) -> Outcome | None:
+        def run_example(tried_kinds: Collection[str] | None, *, stops_at_failure: bool) -> ExampleOutcome | None:
             __tracebackhide__ = True
             example = machine()._new_example(tried_kinds, stops_at_failure=stops_at_failure)  # noqa: SLF001  # as above
             return cast("MachineExample", example).run(run_rules)

@@ -42,8 +42,8 @@ class PropertySubject:
         self.window = window
         self._timing = timing
         self._name_leader = name_leader
-        self._deliveries = [] if run.delays is None else run.delays.deliveries
-        self._leaders = Leaders([] if run.delays is None else run.delays.leaders)
+        self._deliveries = [] if run.effects is None else run.effects.deliveries
+        self._leaders = Leaders([] if run.effects is None else run.effects.leaders)
         self.shards = self.parents = ()
         self.members_agree = True
         self._message_counts = MessageCounts()

@@ -78,7 +78,7 @@ def counted(base, *mutations):
         run.inject(mutation)
     run.advance(5 * S)
     played = run.finish("x")
-    return count(played.records, played.scenario, played.verdicts, run.delays)
+    return count(played.records, played.scenario, played.verdicts, run.effects)
 
 
 CUT = Partition(at_ns=S, peers_a=("a",), peers_b=("b",))

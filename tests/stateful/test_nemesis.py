@@ -139,13 +139,13 @@ def test_overlapping_steps_hit_the_guessed_leader_and_spare_the_clients():
     assert cut == Partition(at_ns=500 * MS, peers_a=("c",), peers_b=("a", "b"))
     assert (pause.at_ns, pause.peer, pause.duration_ns) == (530 * MS, "c", 400 * MS)
     assert heal == Heal(at_ns=900 * MS)
-    assert [(change.peer, change.is_guess) for change in run.delays.leaders] == [("c", True), ("b", True)]
+    assert [(change.peer, change.is_guess) for change in run.effects.leaders] == [("c", True), ("b", True)]
 
 
 def test_a_function_replaces_the_guess():
     run = run_plan(incident(Cue.TIME, step(PeerPause, Role.LEADER)), name_leader=lambda: "a")
     assert [fault.peer for fault in run.mutations] == ["a"]
-    assert [(change.peer, change.is_guess) for change in run.delays.leaders] == [("a", False)]
+    assert [(change.peer, change.is_guess) for change in run.effects.leaders] == [("a", False)]
 
 
 def test_an_incident_follows_a_rare_message():

@@ -59,7 +59,7 @@ class Call:
     request: Request
     sender: str
     transaction: int
-    """The number of its transaction in the log. A call outside of a transaction has a number of its own."""
+    """Numbers the transactions of the log. A call outside a transaction counts as a separate transaction."""
     committed_ns: int | None
     """When others could first see its effect. None if it failed, never ran, or was rolled back."""
     line: CodeLine | None = None

@@ -80,11 +80,8 @@ class ProgramBridge:
         """Keep a packet of the program's host if it is a reply to the command, and return whether it is."""
         header = segments.decode(data)
         sender = peer if is_incoming else LOOPBACK_PEER
-        is_reply = (is_incoming or peer == self._other_peer) and (
-            sender,
-            header.source_port,
-            header.target_port,
-        ) in self._flows
+        flow = sender, header.source_port, header.target_port
+        is_reply = (is_incoming or peer == self._other_peer) and flow in self._flows
         if is_reply:
             self.received.append((sender, data))
         return is_reply

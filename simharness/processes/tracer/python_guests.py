@@ -33,6 +33,10 @@ from simharness.processes.tracer.shared.guest_script import CALL_GUEST
 from simharness.processes.tracer.statements import Statements
 from simharness.processes.tracer.threads import HandlerResult, Thread, TimeStop
 
+_START_FIELDS: Final = (
+    *("program", "command", "env", "project_packages", "tolerate", "outage_errors"),
+    *("stop_signal", "debug_at_ns", "records_origins"),
+)
 _FREE_REQUESTS: Final = (
     "visit",
     "visited_lines",
@@ -149,18 +153,7 @@ class PythonGuests:
     def start(self, thread: Thread) -> dict[str, Any]:
         """Request: return the settings that a guest needs to run the peer's command."""
         start = self._machine.debug_commands.start if thread.process.is_debug_command else self._machine.start
-        names = (
-            "program",
-            "command",
-            "env",
-            "project_packages",
-            "tolerate",
-            "outage_errors",
-            "stop_signal",
-            "debug_at_ns",
-        )
-        fields = {name: getattr(start, name) for name in names}
-        fields["records_origins"] = start.records_origins
+        fields = {name: getattr(start, name) for name in _START_FIELDS}
         fields["working_directory"] = start.template.working_directory
         template_fields = {name: getattr(start.template, name) for name in ("imports", "watched_variables")}
         fields["python"] = msgspec.to_builtins(start.python)

@@ -162,9 +162,8 @@ class SocketTables:
                 flags = _UNIX_LISTENER_FLAG if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN) else 0
                 state = _UNIX_CONNECTED if _is_connected(sock) else _UNIX_UNCONNECTED
                 path = self.guest_name(sock.getsockname()).replace(b"\0", b"@").decode(errors="replace")
-            lines.append(
-                f"{0:016}: 00000002 00000000 {flags:08X} {kind:04X} {state:02X} {inode:5} {path}".rstrip() + "\n"
-            )
+            line = f"{0:016}: 00000002 00000000 {flags:08X} {kind:04X} {state:02X} {inode:5} {path}"
+            lines.append(f"{line.rstrip()}\n")
         return "".join(lines)
 
 

@@ -44,11 +44,9 @@ def _describe(machine: Machine, thread: Thread, path: str) -> WarmExec | None:
     command = _read_strings(thread, "cmdline")
     child = next((child for child in start.children if _runs(command, child)), None)
     # Python finds its virtual environment from its first argument.
-    if (
-        child is None
-        or command[0] not in {path, posixpath.basename(path)}
-        or not _inherits_only_streams(machine, thread)
-    ):
+    if child is None or command[0] not in {path, posixpath.basename(path)}:
+        return None
+    if not _inherits_only_streams(machine, thread):
         return None
 
     env = {name: value for name, _, value in (entry.partition("=") for entry in _read_strings(thread, "environ"))}

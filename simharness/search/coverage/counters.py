@@ -73,7 +73,7 @@ def needs_observer(kinds: Iterable[str]) -> bool:
 
 @dataclass
 class RunCoverage:
-    """What plugins know about the coverage of one run."""
+    """The coverage that plugins report for one run."""
 
     by_hand: list[Mutation] = field(default_factory=list)
     """The faults that the test has injected itself. They are not part of the scenario."""

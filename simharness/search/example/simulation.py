@@ -64,7 +64,7 @@ class Simulation:
         base: The scenario to start from. Its faults are injected when their time comes.
         kinds: The registry of its host kinds.
         declared: The property's assertions.
-        delays: Counts effects of faults on deliveries during the run.
+        effects: Observes the deliveries, and the effects of the faults.
         limits: The limits after which the run is aborted.
         exposed: The ids and host kinds of the peers that faults may hit; () for all peers.
 
@@ -77,7 +77,7 @@ class Simulation:
         base: Scenario,
         kinds: KindRegistry,
         declared: tuple[Declared, ...],
-        delays: Effects | None = None,
+        effects: Effects | None = None,
         limits: Limits = DEFAULT_LIMITS,
         exposed: Collection[str] = (),
     ) -> None:
@@ -95,16 +95,16 @@ class Simulation:
         self._declared = declared
         self._kinds = kinds
         self._limits = limits
-        self.delays = delays
+        self.effects = effects
         self._sink = MemorySink()
         self._monitor = SafetyMonitor(self._sink.records)
         self._failed_assertion: Assertion | None = None
         """The first safety assertion that `newly_failed` has found."""
-        self._engine = engine_for(self._base, kinds, self._sink, observer=delays, limits=limits)
+        self._engine = engine_for(self._base, kinds, self._sink, observer=effects, limits=limits)
         self.fault_state = FaultState(base, kinds_of(base, kinds), exposed)
         """The faults in force at `now_ns`, which determine what can be injected next."""
-        if delays is not None:
-            self.fault_state.message_kinds = delays.message_kinds
+        if effects is not None:
+            self.fault_state.message_kinds = effects.message_kinds
         self.now_ns = 0
         self._is_over = False
         self.mutations: list[Mutation] = []

@@ -93,7 +93,7 @@ class ServiceSubject:
     """The `Subject` of a service test. `outline` is what the baseline has shown."""
 
     def __init__(self, run: Simulation, host_kinds: KindRegistry, outline: Outline, choices: PlanChoices) -> None:
-        assert run.delays is not None
+        assert run.effects is not None
         self._run = run
         self._host_kinds = host_kinds
         self._outline = outline
@@ -104,8 +104,8 @@ class ServiceSubject:
         self._corrupted = Minority(self._services)
         self._writes = Writes()
         self.served_ns = 0
-        self._deliveries = run.delays.deliveries
-        self._leaders = Leaders(run.delays.leaders)
+        self._deliveries = run.effects.deliveries
+        self._leaders = Leaders(run.effects.leaders)
         self.servers = outline.cluster or tuple([peer.id for peer in run.base.peers if peer.id != TEST_PEER])
         self.window: Window | None = None
         self.is_working = False

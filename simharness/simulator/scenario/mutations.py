@@ -168,7 +168,7 @@ class Mutation(CheckedStruct, frozen=True, kw_only=True, tag_field="kind", metac
         raise NotImplementedError(f"{type(self).__name__} must define `peers_hit`")
 
     def peers_targeted(self) -> tuple[str, ...]:
-        """Return the peers whose own machine or process it hits. A fault of the network has none."""
+        """Return the peers whose machine or process the fault hits. A fault of the network has none."""
         return ()
 
     def aimed_at(self, *, peer: str, cut: LinkRef, links: tuple[LinkRef, ...]) -> Self:
