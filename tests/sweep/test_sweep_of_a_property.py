@@ -51,6 +51,7 @@ class Planned(SimulationMachine):
 """
 _MORE = """
 import os
+import traceback
 import pytest
 from hypothesis.stateful import invariant
 from simharness import CheckResult, check, space
@@ -66,6 +67,11 @@ def loud(run):
     "It holds."
     print("noise")
     return CheckResult(1, [])
+
+@check
+def outside_rechecks(run):
+    "It holds."
+    return CheckResult(int(all(frame.name != "replay_and_plan" for frame in traceback.extract_stack())), [])
 
 class Fixed(SimulationMachine):
     scenarios = space(lambda _: MESH, n=(0, 1))
@@ -145,6 +151,18 @@ def test_a_failure_of_a_sweep_is_known_to_pytest(simharness: Terminal) -> None:
     write_with(simharness, "test_swept", "@invariant()\n    def calm(self): assert self.now_ns >= 0")
     text = run_pytest(folder, target, "--hypothesis-seed=1", "--sim-examples=5").stdout
     assert ("1 Pass in 5 examples" in text, "--seed 3" in text, known.exists()) == (True, True, False), text
+
+
+@pytest.mark.slow
+def test_the_failure_of_a_sweep_stays_known_while_its_seed_is_inconclusive(simharness: Terminal) -> None:
+    """The check judges nothing while the known failure is rechecked, and passes in the main search."""
+    folder = project(simharness.directory)
+    target = write_with(simharness, "test_undecided", "@invariant()\n    def calm(self): assert not self.now_ns")
+    assert simharness("sweep", target, "--seed", "3").code == 1
+    (known,) = folder.glob(".simharness/known/*")
+    write_with(simharness, "test_undecided", "assertions = (outside_rechecks,)")
+    text = run_pytest(folder, target, "--hypothesis-seed=1", "--sim-examples=5").stdout
+    assert ("1 Pass" in text, "stays: its seed is Inconclusive" in text, known.exists()) == (True, True, True), text
 
 
 @pytest.mark.parametrize(("most", "code", "verdict"), [(9_999, 0, "Pass"), (3, 1, "Fail")])
