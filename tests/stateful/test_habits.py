@@ -169,11 +169,16 @@ def test_a_seed_fixes_the_examples():
 
 def test_a_seed_gives_the_same_examples_after_an_unrelated_import(tmp_path, monkeypatch):
     """Hypothesis would draw the constants of each imported module of the project."""
-    before = drawn(machine(max_examples=10))
-    tmp_path.joinpath("many_constants.py").write_text(f"VALUES = {[*range(100, 200)]}")
+
+    def large_values():
+        push = rule(value=st.integers(0, 10**6))(lambda self, value: self._drawn.append(value))
+        return drawn(machine(max_examples=10, large=push))
+
+    before = large_values()
+    tmp_path.joinpath("many_constants.py").write_text(f"VALUES = {[*range(4_000, 5_000)]}")
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setitem(sys.modules, "many_constants", import_module("many_constants"))
-    assert drawn(machine(max_examples=10)) == before
+    assert large_values() == before
 
 
 @pytest.mark.parametrize(
