@@ -268,14 +268,19 @@ class _JobProperty(Searchable):
             if old_record.is_file():
                 test.replay(_read_example(old_record.read_bytes(), str(old_record)))
             self.claim(test)
+            old_record.unlink(missing_ok=True)
             _remove_output(old_record.parent)
 
     def replay_example(self, example: str, options: Options) -> None:
-        """Run the crashes of a known failure."""
+        """Run the crashes of a known failure. If it has come from a file of version 0.5, that file is no longer needed."""
         known_file = session_options.current().known_file
+        crashes = _read_example(example, known_file)
+        old_record = _output_directory(self.name) / _OLD_RECORD
+        if old_record.is_file() and _read_example(old_record.read_bytes(), str(old_record)) == crashes:
+            old_record.unlink()
         try:
             with self._judging(options) as test:
-                test.replay(_read_example(example, known_file))
+                test.replay(crashes)
         except ClaimFailedError as violation:
             raise ClaimFailedError(f"{violation}\nknown: found earlier. To forget it, remove {known_file}") from None
 
@@ -383,9 +388,9 @@ def _save_output(directory: Path, result: Result) -> bool:
 
 
 def _remove_output(directory: Path) -> None:
-    """Remove the files of an earlier failure."""
+    """Remove the output of an earlier failure."""
     with suppress(OSError):
-        for path in (*sorted(directory.glob("attempt*.log")), directory / _OLD_RECORD):
+        for path in sorted(directory.glob("attempt*.log")):
             path.unlink(missing_ok=True)
         directory.rmdir()
 

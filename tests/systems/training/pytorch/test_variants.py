@@ -225,12 +225,10 @@ def test_a_failure_that_version_0_5_saved_becomes_a_known_failure(tmp_path: Path
     output = run_pytest(tmp_path, "loses_optimizer", test, "--sim-examples=1", "--sim-json=out.json")
     assert "SIGKILL for rank 1 before the update of step 5" in output
     (known,) = tmp_path.glob(".simharness/known/*")
-    assert ([json.loads(record["example"]) for record in json.loads(known.read_bytes())], old.exists()) == (
-        [crashes],
-        False,
-    )
+    assert [json.loads(record["example"]) for record in json.loads(known.read_bytes())] == [crashes]
+    assert old.exists(), "only a saved known failure or a Pass may replace it"
     (search,) = json.loads(tmp_path.joinpath("out.json").read_bytes())["searches"]
     assert (search["test"], search["verdict"], search["examples"], search["failing_examples"]) == (test, "Fail", 2, 1)
     assert tmp_path / search["failures"][0]["folder"] == old.parent
     assert "the known failure is forgotten" in run_pytest(tmp_path, "", test, "--sim-examples=1")
-    assert not known.exists()
+    assert (known.exists(), old.exists()) == (False, False)
