@@ -13,13 +13,14 @@ from simharness.simulator.plugins.fault_classes import CORE_FAULTS
 from simharness.simulator.plugins.registry import KINDS
 from simharness.simulator.run import simulate
 from simharness.simulator.scenario_files.loader import loads
+from simharness.stateful import fault_policy
 from simharness.stateful.seeded_examples import SeededExamples
 from tests.stateful.running import explore
 from tests.stateful.toy import StreamKind
 
 
 class OnlyAimed(SimulationMachine):
-    """What is lost after a message was received leaves a gap. Only faults after events are injected."""
+    """What is lost after a message was received leaves a gap."""
 
     scenarios = meshes(StreamKind(), peers=3)
     faults = faults(fault.LossBurst, after_events("Got"))
@@ -27,9 +28,6 @@ class OnlyAimed(SimulationMachine):
     max_duration_ms = 3_000
     max_steps = 10
     max_examples = 60
-
-    def loss_burst(self):
-        """Stand in place of the rule that injects it at any time."""
 
 
 class AfterAnything(OnlyAimed):
@@ -43,13 +41,12 @@ class OneKindDelayed(OnlyAimed):
 
     faults = faults(fault.MessageDelay, after_events("Got"), duration_ms=ints(100, 1_000))
 
-    def message_delay(self):
-        """Stand in place of the rule that injects it at any time."""
-
 
 @pytest.mark.parametrize("machine", [OnlyAimed, AfterAnything, OneKindDelayed])
-def test_an_aimed_fault_is_found_and_replayed(machine):
-    """The file names the event and gives the same events again."""
+def test_an_aimed_fault_is_found_and_replayed(machine, monkeypatch):
+    """With only the faults that follow events, the file names the event and gives the same events again."""
+    monkeypatch.setattr(fault_policy.FaultPolicy, "has_drawn_times", lambda _: False)
+    monkeypatch.setattr(fault_policy, "draw_plan", lambda *_: fault_policy._EMPTY_PLAN)
     _, error = explore(machine, profile=FIX)
     assert error is not None
     failure = error.failure

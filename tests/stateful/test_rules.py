@@ -197,7 +197,7 @@ def test_a_broken_invariant_is_a_failure_like_any_other():
 
 
 def test_a_failure_that_is_not_shrunk_has_its_steps_too():
-    _, error = explore(Watched, profile=FIX)
+    _, error = explore(Watched, profile=FIX, examples=50)
     assert "state.push(peer=" in str(error)
     assert verdict_of_file(error).outcome == "Fail"
 
@@ -264,7 +264,11 @@ def test_teardown_runs_after_the_quiet_phase_and_may_give_commands():
 
 @pytest.mark.parametrize(
     "teardown",
-    [lambda self: self.data.draw(st.integers().filter(lambda _: False)), lambda self: self.wait(-1), pytest.skip],
+    [
+        lambda self: self.data.draw(st.integers().filter(lambda _: False)),
+        lambda self: self.wait(-1),
+        lambda _: pytest.skip(),
+    ],
     ids=["rejected draw", "usage error", "skip"],
 )
 def test_teardown_cannot_hide_the_failure_that_it_follows(teardown):
@@ -280,9 +284,12 @@ def test_teardown_cannot_hide_the_failure_that_it_follows(teardown):
 
         def teardown(self):
             if self.is_broken:
-                teardown("skipped" if teardown is pytest.skip else self)
+                teardown(self)
 
-    _, error = explore(Broken)
+    try:
+        _, error = explore(Broken)
+    except pytest.skip.Exception:
+        pytest.fail("the skip has hidden the failure")
     assert (str(error).startswith("step fails at "), "state.step(value=7)" in str(error)) == (True, True)
 
 

@@ -21,7 +21,7 @@ from hypothesis.errors import UnsatisfiedAssumption
 from simharness.search.draws._hypothesis import Draws, current_draws, replayed_draws
 from simharness.search.draws.numbers import pick
 from simharness.search.example.simulation import Simulation
-from simharness.search.example.step import CHECK, TEARDOWN, Step
+from simharness.search.example.step import CHECK, TEARDOWN, Step, is_skip
 from simharness.stateful import _hypothesis
 from simharness.stateful._hypothesis import Rules, is_possible
 from simharness.support.errors import ArgumentError, EngineAbort
@@ -241,7 +241,7 @@ class StepRunner:
         """Close the hosts if the run has begun, and call `teardown` if it has not run as a step.
 
         In that case `teardown` only serves to free resources. It meets the state of an example that was cut short,
-        so its errors are ignored: they would hide the failure that has ended the example.
+        so its errors and skips are ignored: they would hide the failure that has ended the example.
         """
         if run is not None:
             with suppress(EngineAbort):  # the run has reported it, or an earlier failure comes first
@@ -252,5 +252,5 @@ class StepRunner:
             try:
                 self.tear_down()
             except BaseException as error:
-                if is_interrupt(error):
+                if is_interrupt(error) and not is_skip(error):
                     raise
