@@ -18,6 +18,7 @@ from simharness.report.printed_steps import printed_steps
 from simharness.report.replay_commands import best_replay_line, look_lines, replay_lines
 from simharness.report.story.failure_history import History, HistoryRow, history_lines
 from simharness.report.story.record_text import describe_event, is_mutation
+from simharness.report.vacuity_text import vacuity_report
 from simharness.search.failure_paths import REPORT, folder, scenario_path
 from simharness.search.failures import Failure, with_replayed_steps
 from simharness.search.session_options import Session, current
@@ -61,11 +62,23 @@ def failure_error(failure: Failure, session: Session) -> PropertyFailedError:
     return _failed_class(failure.kind)(failure, describe(failure, session))
 
 
+class InconclusiveSearchError(AssertionError):
+    """A search has found no failure, but has left something untested."""
+
+
 def fail_test_with(failure: Failure | None) -> None:
-    """Raise the `PropertyFailedError` of the failure that a search has returned, if it has returned one."""
+    """End a test with the failure that its search has returned. Return only if the verdict is Pass.
+
+    Raises:
+        PropertyFailedError: If there is a failure.
+        InconclusiveSearchError: If the search is Inconclusive. Under pytest, the plugin has already ended such a test.
+    """
     __tracebackhide__ = True
+    session = current()
     if failure is not None:
-        raise failure_error(failure, current())
+        raise failure_error(failure, session)
+    if untested := vacuity_report(session.results()[-1], session.options):
+        raise InconclusiveSearchError(untested)
 
 
 def describe(

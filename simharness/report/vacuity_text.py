@@ -16,6 +16,7 @@ from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.plugins.fault_classes import ENDS, is_fault_kind
 from simharness.simulator.run import Run
+from simharness.support.safe_repr import without_controls
 
 _MESSAGES: Final[Mapping[str, str]] = {
     GoalKind.CLAIM: "there is no assertion: set `assertions`, or write `assert` in a rule or an invariant",
@@ -92,6 +93,11 @@ def why_vacuous(result: SearchResult, options: Options) -> list[str]:
         missed = describe_missed_counters(result.requires, result.counters, result.injected)
         reasons += [f"{line}. Run more examples, or stop requiring that" for line in missed]
     return reasons
+
+
+def vacuity_report(result: SearchResult, options: Options) -> str:
+    """Return the text with which an Inconclusive search fails its test; empty for any other search."""
+    return without_controls("\n".join(f"{result.name}: {line}" for line in why_vacuous(result, options)))
 
 
 def describe_missed_goals(total: Mapping[Goal, bool], examples: int = _FEW_EXAMPLES) -> list[str]:

@@ -7,7 +7,7 @@ from importlib.metadata import entry_points
 from pathlib import Path
 
 import simharness as sim
-from simharness.report.failure_text import PropertyFailedError
+from simharness.report.failure_text import InconclusiveSearchError, PropertyFailedError
 from simharness.report.record_builder import record_of
 from simharness.search import session_options
 from simharness.search.options import DEV, Options
@@ -28,6 +28,8 @@ def explore(machine, *, profile=DEV, **options) -> tuple[SearchResult, PropertyF
             machine.TestCase("runTest").runTest()
         except PropertyFailedError as error:
             return own.stats(machine.name), error
+        except InconclusiveSearchError:
+            assert own.stats(machine.name).is_vacuous
         return own.stats(machine.name), None
 
 

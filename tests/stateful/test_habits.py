@@ -22,7 +22,7 @@ from hypothesis import strategies as st
 from hypothesis.database import InMemoryExampleDatabase
 from hypothesis.errors import DidNotReproduce, FailedHealthCheck, InvalidArgument, Unsatisfiable
 from hypothesis.reporting import with_reporter
-from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
+from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule, run_state_machine_as_test
 
 import simharness as sim
 from simharness.search import loop as search
@@ -96,8 +96,8 @@ def test_settings_may_be_assigned_to_the_test_case():
     pushes.TestCase.settings = settings(pushes.TestCase.settings, max_examples=2)
     assert (explore(pushes)[0].counts.examples, pushes.max_steps) == (2, 4)
     with session_options.using(Options(seed=0)) as session:
-        type("Test", (pushes.TestCase,), {"settings": settings(max_examples=3)})("runTest").runTest()
-    assert session.stats("pushes").counts.examples == 3
+        type("Test", (pushes.TestCase,), {"settings": settings(max_examples=9)})("runTest").runTest()
+    assert session.stats("pushes").counts.examples == 9
 
 
 @pytest.mark.parametrize(
@@ -212,6 +212,12 @@ def test_without_pytest_the_database_keeps_the_failure_of_each_property(monkeypa
     assert sum(map(bool, database.data.values())) == 3
     assert explore(machine(name="first", max_examples=2), seed=None)[1] is None
     assert sum(map(bool, database.data.values())) == 2
+
+
+def test_without_pytest_a_property_that_tests_nothing_fails_too():
+    unreachable = machine(push=precondition(lambda _: False)(machine().push), max_examples=3)
+    with session_options.using(Options(seed=0)), pytest.raises(AssertionError, match=r"^pushes: push never ran"):
+        unreachable.TestCase().runTest()
 
 
 @pytest.mark.slow

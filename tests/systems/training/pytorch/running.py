@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from simharness.report.failure_text import InconclusiveSearchError
 from simharness.report.vacuity_text import why_vacuous
 from simharness.search import session_options
 from simharness.search.options import Options
@@ -43,8 +44,8 @@ def judge(request: pytest.FixtureRequest, tmp_path: Path) -> Judge:
                     getattr(tests(), f"test_{name}")(request)
                 except (pytest.fail.Exception, pytest.skip.Exception) as outcome:
                     texts[name] = str(outcome)
-                if untested := why_vacuous(session.results()[-1], session.options):  # the plugin fails such a test
-                    texts[name] = "\n".join(untested)
+                except InconclusiveSearchError:
+                    texts[name] = "\n".join(why_vacuous(session.results()[-1], session.options))
         return texts
 
     return run
