@@ -9,7 +9,7 @@ from typing import Any, Final
 import msgspec
 import pytest
 
-from simharness import NS_PER_MS
+from simharness import NS_PER_MS, fault
 from simharness.cli.main import main
 from simharness.search.draws._hypothesis import sampler
 from simharness.search.judge_run import ExampleResult
@@ -19,7 +19,7 @@ from simharness.simulator.run import simulate
 from simharness.simulator.scenario.scenario import Scenario
 from simharness.simulator.scenario_files.emit import emit
 from simharness.simulator.scenario_files.loader import load, loads
-from simharness.stateful.seeded_examples import DrawnExample
+from simharness.stateful.seeded_examples import DrawnExample, property_named
 from simharness.support.canonical_json import parse
 from simharness.sweep.target import SweepRow, Totals
 from simharness.sweep.task import Task
@@ -79,6 +79,17 @@ def test_a_bug_does_not_change_the_schedule() -> None:
     sweep._schedule.cache_clear()
     assert with_bug.peers[0].kind_config["bugs"] == ["RECIPROCAL"]
     assert with_bug.mutations == JOBS.example(4, ring).scenario.mutations
+
+
+@pytest.mark.slow
+def test_the_schedules_have_every_kind_of_fault() -> None:
+    """Each fault of the property occurs, and so does the orderly stop, which only an incident has."""
+    missing = {*property_named("server_under_faults").faults.kinds, fault.ProcessSignal.kind}
+    for seed in range(60):
+        missing -= {mutation.kind for mutation in JOBS.example(seed, SERVER).scenario.mutations}
+        if not missing:
+            break
+    assert missing == set()
 
 
 def drawn_tables(max_workers: int, count: int) -> list[Mapping[str, Any]]:
