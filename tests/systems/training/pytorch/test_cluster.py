@@ -37,4 +37,4 @@ def test_a_bug_is_found(test, words: str) -> None:
 
 def test_an_exit_with_an_empty_message_is_a_failure() -> None:
     _, failure = search_of(clusters.fails_at_the_end, examples=3, shrink_seconds=0)
-    assert "the job does not finish" in failure.headline
+    assert failure.headline.startswith("exit status 1: peer reference fails")
