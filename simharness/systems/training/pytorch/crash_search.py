@@ -1,6 +1,6 @@
 """Search the crashes of a job for one after which it does not resume correctly.
 
-An *example* is a list of one or two crashes. Hypothesis first draws single crashes, without repeats,
+An *example* is a list of one or two crashes. The search first draws single crashes, without repeats,
 and then pairs. Unless the time is up, the latest single crash is tried too, because few crashes come after the last save.
 The second crash of a pair is drawn from the points of the restarted attempt, so it
 also hits code that runs only during recovery. Hypothesis shrinks a failure towards one crash of all
@@ -11,17 +11,15 @@ seen stays a failure.
 """
 
 from collections import Counter
-from collections.abc import Callable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
+from itertools import chain, islice
 from random import Random
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
-import hypothesis
-from hypothesis import strategies as st
-from hypothesis.errors import NoSuchExample, Unsatisfiable
 from msgspec.structs import replace
 
+from simharness.search.draws._hypothesis import Draws, shrink_choices
 from simharness.systems.training.pytorch import checkpoints, model_files
 from simharness.systems.training.pytorch.records import Logs
 from simharness.systems.training.pytorch.references import References, quote_output
@@ -32,9 +30,6 @@ from simharness.systems.training.pytorch.runner.crashes import Crash, Position, 
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError, InconclusiveError
 
 Example = tuple[Crash, ...]
-
-_DRAWS_PER_EXAMPLE: Final = 10
-"""Hypothesis may draw an example again, which costs nothing. Our own limit ends the search."""
 
 
 class Result(NamedTuple):
@@ -171,17 +166,14 @@ class Examples:
             ) from None
 
 
-def _one_of(crashes: Sequence[Crash], draws: int) -> st.SearchStrategy[Crash]:
-    """Return a strategy for these crashes, of which the search will try at most `draws`.
+def _shuffled(crashes: Sequence[Crash], random: Random) -> list[Crash]:
+    """Return crashes in the order in which to try them.
 
     A uniform draw would rarely hit the saves of a job that takes hundreds of steps, or logs each. So we group
-    the crashes by `Position.change`, and repeat those of small groups until all groups have roughly the same weight.
+    the crashes by `Position.change`, and give all groups the same weight.
     """
-    if draws >= len(crashes):
-        return st.sampled_from(crashes) if crashes else st.nothing()
     counts = Counter(crash.position.change for crash in crashes)
-    most = max(counts.values())
-    return st.sampled_from([crash for crash in crashes for _ in range(most // counts[crash.position.change])])
+    return sorted(crashes, key=lambda crash: random.expovariate(1 / counts[crash.position.change]))
 
 
 class CrashSearch:
@@ -202,55 +194,60 @@ class CrashSearch:
         self._limits = limits
         self._on_progress = on_progress
         self.tried: dict[Example, Result] = {}
-        self._max_tried = 0
-        self._is_shrinking_over: Callable[[], bool] | None = None
-        """None until an example has failed."""
 
     def find_failure(self, random: Random) -> Example | None:
         """Return the simplest failing example that the search finds, if any."""
-        count = self._limits.singles
-        failure = self._find(st.tuples(_one_of(self._singles, count)), count, random)
-        if failure is None and self._singles:
-            latest = max(self._singles, key=lambda crash: crash.position.order)
-            failure = self._find(st.just((latest,)), 1, random)
-        restarted = [example[0] for example, result in self.tried.items() if len(result.attempts) > 1]
-        if failure is None and restarted and self._limits.pairs:
-            firsts = st.sampled_from(sorted(restarted, key=self._singles.index))
-            failure = self._find(firsts.flatmap(self._pairs_after), self._limits.pairs, random)
-        return failure
-
-    def _pairs_after(self, first: Crash) -> st.SearchStrategy[Example]:
-        restarted = self.tried[first,].attempts[-1]
-        seconds = single_terminations(restarted) if first.signal is Signal.TERMINATE else single_kills(restarted)
-        return st.tuples(st.just(first), _one_of(seconds, self._limits.pairs))
-
-    def _find(self, strategy: st.SearchStrategy[Example], count: int, random: Random) -> Example | None:
-        self._max_tried = len(self.tried) + count
-        settings = hypothesis.settings(
-            max_examples=_DRAWS_PER_EXAMPLE * count,
-            phases=(hypothesis.Phase.generate, hypothesis.Phase.shrink),
-            database=None,
-            derandomize=False,
-            deadline=None,
-            backend="hypothesis",
-            verbosity=hypothesis.Verbosity.quiet,
-        )
-        with suppress(NoSuchExample, Unsatisfiable):
-            return hypothesis.find(strategy, self._fails, settings=settings, random=random)
+        examples = chain(self._drawn_singles(random), islice(self._drawn_pairs(random), self._limits.pairs))
+        for example in examples:
+            if self._limits.is_time_up():
+                break
+            if self._fails(example, f"example {len(self.tried) + 1}"):
+                return self._shrunk(example)
         return None
 
-    def _fails(self, example: Example) -> bool:
+    def _drawn_singles(self, random: Random) -> Iterator[Example]:
+        if self._singles:
+            simplest, *others = self._singles
+            drawn = [simplest, *_shuffled(others, random)][: self._limits.singles]
+            latest = max(self._singles, key=lambda crash: crash.position.order)
+            yield from ((crash,) for crash in (*drawn, latest))
+
+    def _drawn_pairs(self, random: Random) -> Iterator[Example]:
+        untried = {first: _shuffled(self._seconds_after(first), random) for first in self._firsts()}
+        while firsts := [first for first, seconds in untried.items() if seconds]:
+            first = random.choice(firsts)
+            yield first, untried[first].pop(0)
+
+    def _firsts(self) -> list[Crash]:
+        """Return the single crashes that have been tried, and after which a restart can crash. The simplest come first."""
+        restarted = {example[0] for example, result in self.tried.items() if len(result.attempts) > 1}
+        return [crash for crash in self._singles if crash in restarted and self._seconds_after(crash)]
+
+    def _seconds_after(self, first: Crash) -> list[Crash]:
+        restarted = self.tried[first,].attempts[-1]
+        return single_terminations(restarted) if first.signal is Signal.TERMINATE else single_kills(restarted)
+
+    def _shrunk(self, failure: Example) -> Example:
+        is_over = self._limits.start_shrinking()
+        firsts = self._singles if len(failure) == 1 else self._firsts()
+
+        def fails(draws: Draws, is_simpler: Callable[[], bool]) -> bool:
+            nonlocal failure
+            first = draws.pick(firsts)
+            example = (first,) if len(failure) == 1 else (first, draws.pick(self._seconds_after(first)))
+            may_run = example in self.tried or not is_over()
+            has_failed = may_run and is_simpler() and self._fails(example, "shrinking a failure")
+            failure = example if has_failed else failure
+            return has_failed
+
+        options = [firsts] if len(failure) == 1 else [firsts, self._seconds_after(failure[0])]
+        # `Draws.pick` takes no choice for a single option.
+        choices = (crashes.index(crash) for crash, crashes in zip(failure, options, strict=True) if len(crashes) > 1)
+        shrink_choices(tuple(choices), fails)
+        return failure
+
+    def _fails(self, example: Example, progress: str) -> bool:
         if example not in self.tried:
-            if self._is_shrinking_over is not None:
-                if self._is_shrinking_over():
-                    return False
-                self._on_progress("shrinking a failure")
-            elif len(self.tried) >= self._max_tried or self._limits.is_time_up():
-                return False
-            else:
-                self._on_progress(f"example {len(self.tried) + 1}")
+            self._on_progress(progress)
             self.tried[example] = self._judge(example)
-        fails = isinstance(self.tried[example].error, ClaimFailedError)
-        if fails and self._is_shrinking_over is None:
-            self._is_shrinking_over = self._limits.start_shrinking()
-        return fails
+        return isinstance(self.tried[example].error, ClaimFailedError)

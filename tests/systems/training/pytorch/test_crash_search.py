@@ -1,11 +1,14 @@
 """The search over crashes, with a judge that runs nothing."""
 
+import importlib
+import operator
 from random import Random
 
 import pytest
 
-from simharness.systems.training.pytorch.crash_search import CrashSearch, Limits, Result
-from simharness.systems.training.pytorch.runner.crashes import Crash, Position
+from simharness.systems.training.pytorch.crash_search import CrashSearch, Limits, Result, single_kills
+from simharness.systems.training.pytorch.runner.attempt import Attempt
+from simharness.systems.training.pytorch.runner.crashes import Crash, Point, Position
 from simharness.systems.training.pytorch.verdicts import ClaimFailedError
 
 
@@ -43,3 +46,46 @@ def test_a_search_of_that_size_tries_every_crash(seed: int) -> None:
     exhaustive = search(crashes, len(crashes))
     assert exhaustive.find_failure(Random(seed)) is None  # noqa: S311
     assert set(exhaustive.tried) == {(crash,) for crash in crashes}
+
+
+@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("simplest", [(60,), (0, 60), (30, 0), (30, 60)])
+def test_a_failure_shrinks_to_the_start_of_its_stretch(seed: int, simplest: tuple[int, ...]) -> None:
+    points = [Point(position=Position(step)) for step in range(100)]
+    restarted = Attempt(logs=[], points=[points])
+
+    def judge(example):
+        steps = [crash.position.steps for crash in example]
+        fails = len(steps) == len(simplest) and all(map(operator.ge, steps, simplest))
+        return Result([restarted, restarted], ClaimFailedError() if fails else None)
+
+    limits = Limits(singles=100, pairs=100, is_time_up=lambda: False, start_shrinking=lambda: lambda: False)
+    found = CrashSearch(judge, single_kills(restarted), limits, lambda _: None).find_failure(Random(seed))  # noqa: S311
+    assert tuple(crash.position.steps for crash in found) == simplest
+
+
+def test_nothing_runs_once_the_time_to_shrink_is_over() -> None:
+    crashes = crashes_of(50)
+
+    def judge(example):
+        return Result([], None if example == (crashes[0],) else ClaimFailedError())
+
+    limits = Limits(singles=25, pairs=0, is_time_up=lambda: False, start_shrinking=lambda: lambda: True)
+    hurried = CrashSearch(judge, crashes, limits, lambda _: None)
+    found = hurried.find_failure(Random(0))  # noqa: S311
+    assert list(hurried.tried) == [(crashes[0],), found]
+
+
+def test_the_crashes_of_a_seed_do_not_depend_on_the_imported_modules(tmp_path, monkeypatch) -> None:
+    """Hypothesis' own search draws the numbers that it finds in the project's source."""
+
+    def tried():
+        passing = search(crashes_of(500), 200)
+        passing.find_failure(Random(0))  # noqa: S311
+        return list(passing.tried)
+
+    before = tried()
+    tmp_path.joinpath("numbers_of_a_job.py").write_text(f"STEPS = {list(range(100, 1000))}")
+    monkeypatch.syspath_prepend(tmp_path)
+    importlib.import_module("numbers_of_a_job")
+    assert tried() == before
