@@ -174,7 +174,7 @@ for epoch in range(first_epoch, 0 if has("never_steps") else 2):
                 os.fsync(file.fileno())
         written.replace(checkpoint.with_name(f"epoch{epoch}.pt") if is_numbered else checkpoint)
     if has("exports_each_epoch"):
-        time.sleep(3) if has("evaluates") else None
+        time.sleep(3) if has("evaluates") and epoch == 1 else None  # so that the first export exists by then
         checkpoint.with_name("export.tmp").mkdir(exist_ok=True)
         torch.save(network, checkpoint.with_name("export.tmp") / "model.pt")
         shutil.rmtree(checkpoint.with_name("export"), ignore_errors=True)
