@@ -5,18 +5,20 @@ Each kind of goal needs an entry in `_MESSAGES` or in `DriverKind.goal_messages`
 
 from collections.abc import Iterable, Mapping
 from difflib import get_close_matches
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from simharness.search.coverage.counters import injected_kinds
 from simharness.search.coverage.goals import EFFECT, INJECTED, WORK, Goal, GoalKind
 from simharness.search.coverage.vacuity import effective_kinds, missed_goals, misspelt_events
-from simharness.search.options import Options
 from simharness.search.result import SearchResult
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.driver_kind import driver_kind
 from simharness.simulator.plugins.fault_classes import ENDS, is_fault_kind
 from simharness.simulator.run import Run
 from simharness.support.safe_repr import without_controls
+
+if TYPE_CHECKING:  # it imports Hypothesis, which would slow `simharness run` down
+    from simharness.search.options import Options
 
 _MESSAGES: Final[Mapping[str, str]] = {
     GoalKind.CLAIM: "there is no assertion: set `assertions`, or write `assert` in a rule or an invariant",
@@ -81,7 +83,7 @@ _TOO_SHORT: Final = (
 )
 
 
-def why_vacuous(result: SearchResult, options: Options) -> list[str]:
+def why_vacuous(result: SearchResult, options: "Options") -> list[str]:
     """Return the reasons why a search without failures is still not a Pass, if there are any."""
     if not result.is_vacuous:
         return []
@@ -95,7 +97,7 @@ def why_vacuous(result: SearchResult, options: Options) -> list[str]:
     return reasons
 
 
-def vacuity_report(result: SearchResult, options: Options) -> str:
+def vacuity_report(result: SearchResult, options: "Options") -> str:
     """Return the text with which an Inconclusive search fails its test; empty for any other search."""
     return without_controls("\n".join(f"{result.name}: {line}" for line in why_vacuous(result, options)))
 

@@ -18,7 +18,7 @@ from simharness.processes.shared.interactions import (
     Site,
     interaction_of,
 )
-from simharness.report.failure_text import PropertyFailedError
+from simharness.report.failure_text import InconclusiveSearchError, PropertyFailedError
 from simharness.search import session_options
 from simharness.search.draws._hypothesis import draw_from
 from simharness.search.failures import Failure
@@ -165,6 +165,8 @@ def search_of(test, profile=FULL_SIZE_FIX, **options) -> tuple[FaultList, Failur
             test()
         except PropertyFailedError as error:
             return session.stats(test.__name__).fault_list, error.failure
+        except InconclusiveSearchError:
+            assert session.stats(test.__name__).is_vacuous
         return session.stats(test.__name__).fault_list, None
 
 

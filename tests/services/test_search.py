@@ -12,7 +12,7 @@ from hypothesis import reproduce_failure
 from hypothesis import strategies as st
 
 import simharness as sim
-from simharness.report.failure_text import PropertyFailedError
+from simharness.report.failure_text import InconclusiveSearchError, PropertyFailedError
 from simharness.report.vacuity_text import describe_missed_goals
 from simharness.search import session_options
 from simharness.search.coverage.goals import EFFECT
@@ -89,6 +89,8 @@ def search_of(test, **options):
             test()
         except PropertyFailedError as error:
             return session.stats(test.__name__), error.failure
+        except InconclusiveSearchError:
+            assert session.stats(test.__name__).is_vacuous
         return session.stats(test.__name__), None
 
 

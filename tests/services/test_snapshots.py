@@ -65,7 +65,7 @@ def test_a_search_starts_its_services_once_and_cold_runs_agree(monkeypatch: pyte
 @pytest.mark.usefixtures("_tracer")
 def test_ci_repeats_more_examples_and_dev_one_even_without_a_reuse(monkeypatch: pytest.MonkeyPatch) -> None:
     assert search_of(copied.counts_from_the_start, examples=2, profile=CI)[0].determinism.second_runs == 2
-    monkeypatch.setattr("simharness.search.runner.why_vacuous", lambda *_, **__: [])
+    monkeypatch.setattr("simharness.search.runner.missed_goals", lambda *_, **__: [])
     monkeypatch.setattr(judge_run, "_difference", lambda *_: "another event")
     stats, failure = search_of(copied.counts_from_the_start, examples=1)
     assert (stats.reused_snapshots, stats.determinism.second_runs, failure.kind) == (0, 1, "nondeterminism")
