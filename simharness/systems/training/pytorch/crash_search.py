@@ -213,34 +213,38 @@ class CrashSearch:
             yield from ((crash,) for crash in (*drawn, latest))
 
     def _drawn_pairs(self, random: Random) -> Iterator[Example]:
-        untried = {first: _shuffled(self._seconds_after(first), random) for first in self._firsts()}
+        untried = {first: _shuffled(seconds, random) for first, seconds in self._second_crashes.items()}
         while firsts := [first for first, seconds in untried.items() if seconds]:
             first = random.choice(firsts)
             yield first, untried[first].pop(0)
 
-    def _firsts(self) -> list[Crash]:
-        """Return the single crashes that have been tried, and after which a restart can crash. The simplest come first."""
-        restarted = {example[0] for example, result in self.tried.items() if len(result.attempts) > 1}
-        return [crash for crash in self._singles if crash in restarted and self._seconds_after(crash)]
-
-    def _seconds_after(self, first: Crash) -> list[Crash]:
-        restarted = self.tried[first,].attempts[-1]
-        return single_terminations(restarted) if first.signal is Signal.TERMINATE else single_kills(restarted)
+    @cached_property
+    def _second_crashes(self) -> dict[Crash, list[Crash]]:
+        """The crashes that can follow each single crash, simplest first. Read this only once the singles have been tried."""
+        seconds = {}
+        for first in self._singles:
+            result = self.tried.get((first,))
+            if result is not None and len(result.attempts) > 1:
+                crashes_of = single_terminations if first.signal is Signal.TERMINATE else single_kills
+                seconds[first] = crashes_of(result.attempts[-1])
+        return {first: crashes for first, crashes in seconds.items() if crashes}
 
     def _shrunk(self, failure: Example) -> Example:
         is_over = self._limits.start_shrinking()
-        firsts = self._singles if len(failure) == 1 else self._firsts()
+        is_pair = len(failure) > 1
+        firsts = list(self._second_crashes) if is_pair else self._singles
 
         def fails(draws: Draws, is_simpler: Callable[[], bool]) -> bool:
             nonlocal failure
             first = draws.pick(firsts)
-            example = (first,) if len(failure) == 1 else (first, draws.pick(self._seconds_after(first)))
+            example = (first, draws.pick(self._second_crashes[first])) if is_pair else (first,)
             may_run = example in self.tried or not is_over()
-            has_failed = may_run and is_simpler() and self._fails(example, "shrinking a failure")
-            failure = example if has_failed else failure
-            return has_failed
+            if may_run and is_simpler() and self._fails(example, "shrinking a failure"):
+                failure = example
+                return True
+            return False
 
-        options = [firsts] if len(failure) == 1 else [firsts, self._seconds_after(failure[0])]
+        options = [firsts, self._second_crashes[failure[0]]] if is_pair else [firsts]
         # `Draws.pick` takes no choice for a single option.
         choices = (crashes.index(crash) for crash, crashes in zip(failure, options, strict=True) if len(crashes) > 1)
         shrink_choices(tuple(choices), fails)
