@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from simharness.search.coverage.counters import injected_kinds
 from simharness.search.coverage.goals import EFFECT, INJECTED, WORK, Goal, GoalKind
-from simharness.search.coverage.vacuity import effective_kinds, missed_goals, misspelt_events
+from simharness.search.coverage.vacuity import effective_kinds, missed_counters, missed_goals, misspelt_events
 from simharness.search.result import SearchResult
 from simharness.simulator.hosts.kind import KindRegistry
 from simharness.simulator.plugins.driver_kind import driver_kind
@@ -165,7 +165,7 @@ def why_file_is_vacuous(
 
 def describe_missed_counters(required: Iterable[str], counters: Mapping[str, int], injected: set[str]) -> list[str]:
     """Return a line that names the required counters that stayed zero; none if all were reached."""
-    missed = [name for name in required if not counters.get(name)]
+    missed = missed_counters(required, counters)
     faults = [name for name in missed if is_fault_kind(name)]
     ineffective = [kind for kind in faults if kind in injected]
     untried = [kind for kind in faults if kind not in injected]

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from simharness.search import session_options
 from simharness.search.coverage.goals import EFFECT
-from simharness.search.coverage.vacuity import missed_goals
+from simharness.search.coverage.vacuity import missed_counters, missed_goals
 from simharness.search.determinism.final_check import FinalCheck
 from simharness.search.distinct_failures import deciding_failure, goes_on_after, is_expected
 from simharness.search.example.step import is_skip
@@ -222,7 +222,7 @@ class _Search:
         # In a short search, an injected fault often has no effect. Mention that only if it
         # changes the verdict.
         result.requires = self._test.required(kinds if options.fail_unreached else ())
-        misses_counter = options.fail_unreached and not all(result.counters[name] for name in result.requires)
+        misses_counter = options.fail_unreached and bool(missed_counters(result.requires, result.counters))
         # Every judged example has at least the goal `CLAIM`.
         result.is_vacuous = not result.goals or bool(missed_goals(result.goals)) or misses_counter
 

@@ -50,6 +50,11 @@ def missed_goals(total: Mapping[Goal, bool], *, only_warn: bool = False) -> list
     return [goal for goal, is_reached in total.items() if not is_reached and (goal.kind in _ONLY_WARN) == only_warn]
 
 
+def missed_counters(required: Iterable[str], counters: Mapping[str, int]) -> list[str]:
+    """Return the required counters that have stayed zero."""
+    return [name for name in required if not counters.get(name)]
+
+
 def misspelt_events(run: Run, counters: Mapping[str, int], kinds: KindRegistry) -> list[Goal]:
     """Return the goals of the events that an assertion forbids although no host can record them."""
     goals: Goals = {}
