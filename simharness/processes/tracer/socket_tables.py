@@ -162,7 +162,8 @@ class SocketTables:
                 flags = _UNIX_LISTENER_FLAG if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN) else 0
                 state = _UNIX_CONNECTED if _is_connected(sock) else _UNIX_UNCONNECTED
                 path = self.guest_name(sock.getsockname()).replace(b"\0", b"@").decode(errors="replace")
-            line = f"{0:016}: 00000002 00000000 {flags:08X} {kind:04X} {state:02X} {inode:5} {path}"
+            status = f"{flags:08X} {kind:04X} {state:02X}"
+            line = f"{0:016}: 00000002 00000000 {status} {inode:5} {path}"
             lines.append(f"{line.rstrip()}\n")
         return "".join(lines)
 
@@ -192,9 +193,8 @@ def _format_table(rows: list[_Row], family: int) -> str:
         queues = f"{row.unsent:08X}:{row.unread:08X}"
         # The timer, the retransmissions, the unanswered probes and the kernel's address are all zero.
         # The last three columns are the reference count, that address, and the number of dropped packets.
-        lines.append(
-            f"{slot:4}: {ends} {row.state:02X} {queues} 00:00000000 00000000 {USER_ID:5} {0:8} {row.inode} 1 {0:016} 0\n"
-        )
+        details = f"00:00000000 00000000 {USER_ID:5} {0:8} {row.inode} 1 {0:016} 0"
+        lines.append(f"{slot:4}: {ends} {row.state:02X} {queues} {details}\n")
     return "".join(lines)
 
 

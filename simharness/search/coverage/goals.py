@@ -66,7 +66,7 @@ class Goal(NamedTuple):
     kind: str
     """A `GoalKind`, or a key of `DriverKind.goal_messages`."""
     subject: str = ""
-    """What the goal is about, such as the name of an event. Empty if it concerns the whole test."""
+    """The topic of the goal, such as the name of an event. Empty if the goal concerns the whole test."""
     reason: str = ""
     """For the kind `REASON`, the note of an Inconclusive verdict."""
 

@@ -75,7 +75,7 @@ _WORK_PER_DENSE_STEP_NS: Final = 250 * NS_PER_MS
 _FAILOVERS_AFTER_OWN_WORK: Final = 4
 """How long faults may outlast the test's own `seconds`, which may be shorter than one failover."""
 _SOON_AFTER_REPLY_NS: Final = 20 * NS_PER_MS
-"""A dense plan that has rested goes on when a write succeeds. Its fault then depends on that reply, and not on the time."""
+"""A dense plan that has rested resumes when a write succeeds. Its fault then depends on that reply, and not on the time."""
 _MAX_UNFINISHED: Final = 2
 """The user's own faults run one at a time, and take as long as they need. One may wait behind the one that runs."""
 _MAX_UNFINISHED_ACTIONS: Final = 4

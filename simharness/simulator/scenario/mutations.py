@@ -117,7 +117,7 @@ class Mutation(CheckedStruct, frozen=True, kw_only=True, tag_field="kind", metac
     # --- the effect ------------------------------------------------------------------------------------------------
 
     is_recorded: ClassVar[bool] = True
-    """False for a step of another fault that has no record of its own."""
+    """False for a step of another fault that gets no separate record."""
     precedes_start: ClassVar[bool] = False
     """Whether such a fault at time 0 is applied before an external host starts, as a full disk is."""
     needs_driver: ClassVar[bool] = False
